@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -28,15 +28,24 @@ from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens,
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
 from cp.write.provisioning import Absent, Need
-from mesh.admission.defaults import BY_PORT_NAME, default_access, default_mesh, hostname_generators
-from mesh.documents.codec import to_document
+from mesh.admission.defaults import default_access, hostname_generators
+from mesh.documents.codec import DEFAULT_MESH, to_document
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.accessrole import ACCESS_ROLE_BINDING
 from mesh.kinds.security.secrets import GLOBAL_SECRET
+from mesh.proxies.coverage import has_mtls
+from mesh.proxies.initial_identity import KEY, identity_document, marked, mesh_document
 from mesh.reader import Reader
-from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID, ISSUED_TOKEN, KUBERNETES_COPIED, ZONE_NAME
-from mesh.resource import ORIGIN, ResourceKey
+from mesh.records import (
+    ADMINISTRATORS_BOUND,
+    CLUSTER_ID,
+    INITIAL_RESOURCE,
+    ISSUED_TOKEN,
+    KUBERNETES_COPIED,
+    ZONE_NAME,
+)
+from mesh.resource import INITIAL_IDENTITY, ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
 # Its lifetime in the strict profile: long enough to set up logins or personal tokens.
@@ -45,7 +54,7 @@ ADMIN_TOKEN_S = 24 * 3600
 
 def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()) -> Absent:
     """Return a function that yields the missing default resources, keys and CAs that the control plane must create."""
-    initial = InitialResources(initial_documents(config))
+    initial = InitialResources(config)
 
     def absent(reader: Reader, mesh: str) -> Iterator[Need]:
         if awaits_keys(config, reader):
@@ -58,7 +67,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
         if mesh and not is_known:
             return
         if not mesh:
-            yield from initial.absent(reader, federated=is_federated(config, reader)) if is_known else ()
+            yield from initial.absent(reader) if is_known else ()
             if config.access.type == "rbac":
                 yield from _first_administrators(reader)
             yield from _of_all_meshes(config, reader)
@@ -71,6 +80,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             yield from identity_cas(reader, mesh, zone_name(config, reader))
         if is_federated(config, reader):
             yield from _local_key(config, reader, mesh)
+            yield from _identity_of_zone(config, reader) if mesh == DEFAULT_MESH else ()
 
     return absent
 
@@ -88,35 +98,70 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
     if not defaults.skip_mesh_creation:
         # A Kuma 3.0 mesh always uses MeshServices exclusively, so it needs no mode.
         mode = "Disabled" if defaults.compatibility == "3.0" else defaults.mesh_services_mode
-        may_have_pods = config.on_kubernetes or config.mode == "global"
-        yield to_document(default_mesh(mode=mode)) | (BY_PORT_NAME if may_have_pods else {})
+        mesh = mesh_document(DEFAULT_MESH, may_have_pods=_may_have_pods(config), mode=mode)
+        yield marked(mesh, config.mode) if defaults.mtls else mesh
     if not defaults.skip_hostname_generators:
         for generator in hostname_generators(config.mode, on_kubernetes=config.on_kubernetes):
             yield to_document(generator) | {"labels": {ORIGIN: config.mode}}
 
 
-class InitialResources:
-    """The default resources. Each is created at most once per process, so one that a user deletes stays deleted."""
+def _may_have_pods(config: Config) -> bool:
+    return config.on_kubernetes or config.mode == "global"
 
-    def __init__(self, documents: Iterable[dict[str, Any]]) -> None:
+
+class InitialResources:
+    """The default resources. One that a user deletes stays deleted."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
         self._pending = {
-            ResourceKey(document["type"], "", document["name"]): document for document in documents
+            ResourceKey(document["type"], "", document["name"]): document
+            for document in initial_documents(config)
         }
 
-    def absent(self, reader: Reader, *, federated: bool) -> Iterator[Need]:
+    def absent(self, reader: Reader) -> Iterator[Need]:
         """Yield the default resources that have not existed yet. A federated zone gets its meshes from Global."""
         for key, document in list(self._pending.items()):
             copies = (resource for resource in reader.list(key.kind) if SOURCE_KIND in resource.labels)
             exists = reader.get(*key) is not None or any(copy.display_name == key.name for copy in copies)
             # Naming the cluster has replaced its Zone.
-            if exists or (key.kind == "Zone" and ZONE_NAME.stored(reader) is not None):
+            is_renamed = key.kind == "Zone" and ZONE_NAME.stored(reader) is not None
+            if exists or is_renamed or _was_created(reader, key):
                 del self._pending[key]
-            elif not federated or key.kind != "Mesh":
-                yield Need(f"{key.kind} {key.name}", "", partial(_unchanged, document))
+            elif key.kind != "Mesh" or not is_federated(self._config, reader):
+                yield Need(f"{key.kind} {key.name}", "", partial(self._documents, key, document))
+
+    def _documents(
+        self, key: ResourceKey, document: dict[str, Any], reader: Reader, now_s: float
+    ) -> list[dict[str, Any]]:
+        if key.kind == "Zone":
+            return [document]
+        # One transaction creates both, so that the mesh is never open.
+        has_identity = INITIAL_IDENTITY in document.get("labels", ())
+        return [document, _creation(key), *(_identity(self._config, reader, now_s) if has_identity else ())]
 
 
-def _unchanged(document: dict[str, Any], reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    return [document]
+def _creation(key: ResourceKey) -> dict[str, Any]:
+    return INITIAL_RESOURCE.document(True, f"{key.kind.lower()}.{key.name}")
+
+
+def _was_created(reader: Reader, key: ResourceKey) -> bool:
+    return INITIAL_RESOURCE.stored(reader, f"{key.kind.lower()}.{key.name}") is not None
+
+
+def _identity(config: Config, reader: Reader, now_s: float) -> list[dict[str, Any]]:
+    zone = zone_name(config, reader)
+    identity = identity_document(DEFAULT_MESH, config.mode, zone, may_have_pods=_may_have_pods(config))
+    return [marked(identity, config.mode), _creation(KEY)]
+
+
+def _identity_of_zone(config: Config, reader: Reader) -> Iterator[Need]:
+    """Yield the identity of a new zone, if Global has its mesh from a zone that has kept its own initial identity."""
+    mesh = MESH.get(reader, "", DEFAULT_MESH)
+    if mesh is None or mesh.labels.get(INITIAL_IDENTITY) != "zone" or mesh.created_ms != mesh.modified_ms:
+        return
+    if config.defaults.mtls and not has_mtls(reader, DEFAULT_MESH) and not _was_created(reader, KEY):
+        yield Need(f"{KEY.kind} {KEY.name}", DEFAULT_MESH, partial(_identity, config))
 
 
 def _first_administrators(reader: Reader) -> Iterator[Need]:

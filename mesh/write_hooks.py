@@ -10,7 +10,8 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
-from mesh.proxies import mtls_rollout
+from mesh.proxies import initial_identity, mtls_rollout
+from mesh.reader import Reader
 from mesh.records import CHARGED_POLICIES, IDENTITY_ARRIVALS, MTLS_STEP
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -90,6 +91,20 @@ def _begin_mtls_rollout(draft: Draft, update: Update) -> None:
     elif (record := mtls_rollout.first_record(draft.view, update.previous, update.resource)) is not None:
         draft.depend_on(key)
         draft.put(record)
+
+
+def replace_initial_identity(draft: Draft, before: Reader, written: Resource) -> bool:
+    """Add the removal of the initial identity if a written resource replaces it, and return whether it does."""
+    changes = initial_identity.giving_way(before, draft.view, written)
+    if changes:  # a proxy that registers meanwhile writes this record
+        draft.depend_on(IDENTITY_ARRIVALS.key(initial_identity.KEY.mesh))
+    for key, successor in changes:
+        draft.depend_on(key)
+        if successor is None:
+            draft.delete(key)
+        else:
+            draft.put(successor)
+    return bool(changes)
 
 
 def _delete_with_mesh(draft: Draft, mesh: Resource) -> None:

@@ -116,6 +116,8 @@ async def _start_replicas(mesh: LocalMesh, api: Api) -> None:
 
     await eventually(ready, "all replicas are ready")
     await eventually(mesh_exists, "the default mesh exists everywhere")
+    plaintext = {"type": "Mesh", "name": "default", "meshServices": {"mode": "Exclusive"}}
+    await api.put(mesh.replicas[0].api, "/meshes/default", plaintext)
 
 
 async def _has_mesh(api: Api, replica: Replica) -> bool:

@@ -4,7 +4,7 @@
     VALIDATE_DELETE  returns the errors of a deletion
     AFTER_PUT        adds further writes to the transaction of a put
     BEFORE_DELETE    adds further writes to the transaction of a deletion, or refuses it
-    CHECK            refuses the whole transaction, or adds preconditions to it
+    CHECK            refuses the whole transaction, or completes it
 
 CHECK runs once, after all operations are planned. The others run for each operation. Warnings do not come from hooks,
 but from analyzers; see cp/write/analysis.py.
@@ -21,6 +21,7 @@ from cp.limits import INLINE_WORK_MAX
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_authority_errors, unusable_ca_errors
 from cp.write import lost_identities
+from cp.write.analysis import add_warnings
 from cp.write.checks import DELETE, PROCESS
 from cp.write.enforcement import binding, rollouts, unenforced
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
@@ -43,6 +44,8 @@ from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.limits import ERRORS_MAX
 from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
+from mesh.proxies import initial_identity
+from mesh.proxies.coverage import has_mtls
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.registry import KINDS, POLICY_KINDS
@@ -56,6 +59,10 @@ from xds.envoy.policies import proxypatch_values
 REGO_CHECK_S = 3.0
 ZONE_CONNECTED = FieldError(
     "zone", "unable to delete Zone, Zone CP is still connected, please shut it down first"
+)
+PLAINTEXT = (
+    "this Mesh has no `mtls`, and replaces the initial one, so everybody who can reach a proxy can call its "
+    "application; to get mTLS back, run `raftmesh mesh init` before the first proxy starts"
 )
 
 # --- validating --------------------------------------------------------------------------------
@@ -163,6 +170,17 @@ def _begin_zone_removal(plan: Plan, zone: Resource) -> None:
 # --- checking the transaction ------------------------------------------------------------------
 
 
+def _replace_initial_identity(plan: Plan) -> None:
+    """Remove the initial identity if the transaction replaces it, and warn if that leaves its mesh without mTLS."""
+    for position, result in enumerate(plan.results):
+        written = result.resource if result.key.kind in initial_identity.KINDS else None
+        if written is not None and write_hooks.replace_initial_identity(plan, plan.base, written):
+            plan.replaces_identity = True
+            if not has_mtls(plan.view, initial_identity.KEY.mesh):
+                plan.results[position] = add_warnings(result, [PLAINTEXT])
+            return
+
+
 def _check_provided_cas(plan: Plan) -> None:
     """Check the provided CAs of each written Mesh, whose Secrets the same transaction may write."""
     for position, result in enumerate(() if plan.own else plan.results):
@@ -207,6 +225,8 @@ def _check_identities(plan: Plan) -> None:
     concurrent write from invalidating this check (see lost_identities.py).
     """
     base = plan.base
+    if plan.replaces_identity:
+        base, _ = base.with_changes(base.index, [(initial_identity.KEY, None)])
     written = [result.key for result in plan.results if lost_identities.may_matter(base, result.key)]
     if not written:
         return
@@ -254,6 +274,7 @@ BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
     *write_hooks.BEFORE_DELETE,
 )
 CHECK: Hooks[Callable[[Plan], None]] = Hooks(
+    (initial_identity.KINDS, _replace_initial_identity),
     ("Mesh", _check_provided_cas),
     (("Mesh", "MeshIdentity", *BINDABLE_KINDS), binding.check_mtls),
     (BINDABLE_KINDS, binding.check_policies),

@@ -60,6 +60,7 @@ class Plan(WriteContext):
         results: The outcome of each operation, in the client's order.
         sent: The documents as the client sent them, for the analyzers.
         unidentified: The proxies that the transaction leaves without an mTLS identity.
+        replaces_identity: Whether it removes the initial identity (mesh/proxies/initial_identity.py).
         expected: The resource of each precondition that the client has set, by position in `preconditions`. If any
             other precondition fails, a concurrent write is the cause, and the write is planned again.
     """
@@ -84,6 +85,7 @@ class Plan(WriteContext):
         self.results: list[Result] = []
         self.sent: dict[ResourceKey, Sent] = {}
         self.unidentified: list[Unidentified] = []
+        self.replaces_identity = False
         self.expected: dict[int, ResourceKey] = {}
         self._view = base
         self._changed: list[Change] = []  # applied lazily, because most plans never read the new view

@@ -25,6 +25,7 @@ from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
 from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.proxies import initial_identity
 from mesh.resource import Resource, ResourceKey
 from mesh.signing_secrets import former_keys
 from mesh.transactions import put_of, require_unchanged
@@ -288,9 +289,16 @@ def _delete_private_key(batch: Batch, update: Update) -> None:
         batch.delete(private)
 
 
+def _replace_initial_identity(batch: Batch, update: Update) -> None:
+    written = update.resource
+    if (written.mesh or written.name) == initial_identity.KEY.mesh:  # a view is costly
+        write_hooks.replace_initial_identity(batch, batch.view, written)
+
+
 AFTER_PUT: Hooks[Callable[[Batch, Update], None]] = Hooks(
     *write_hooks.AFTER_PUT,
     ("Secret", _delete_private_key),
+    (initial_identity.KINDS, _replace_initial_identity),
 )
 
 

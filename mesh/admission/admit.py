@@ -29,7 +29,7 @@ from mesh.kinds.services.slots import slot_split_in, slot_table_in, with_slots
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import SERVING, ZONE_TAG, Resource
+from mesh.resource import INITIAL_IDENTITY, SERVING, ZONE_TAG, Resource
 
 Step = Literal["request", "document", "resource"]
 
@@ -164,7 +164,9 @@ def _with_protocol_selection(mesh: Resource[Mesh], previous: Resource[Mesh], rea
     stored = previous.spec.protocol_selection
     if mesh.spec.protocol_selection is not None or stored is None:
         return mesh
-    if not (reader.list("MeshIdentity", mesh.name) or reader.list("Dataplane", mesh.name)):
+    identities = reader.list("MeshIdentity", mesh.name)
+    has_identity = any(INITIAL_IDENTITY not in identity.labels for identity in identities)
+    if not (has_identity or reader.list("Dataplane", mesh.name)):
         return mesh
     return replace(mesh, spec=msgspec.structs.replace(mesh.spec, protocol_selection=stored))
 

@@ -507,6 +507,10 @@ CODES: dict[str, Code] = {
     ),
     "requests-not-seen": Code("info", "if a port speaks HTTP or gRPC, set its appProtocol to http or grpc"),
     "account-shared": Code("info", "give each workload a ServiceAccount of its own"),
+    "plaintext-mesh": Code(
+        "warning",
+        "enable mTLS (raftmesh docs kuma/mtls), or accept this with the setting defaults.mtls: false",
+    ),
     "no-outlier-detection": Code("info", "run raftmesh mesh update-defaults"),
     "ignored-field": Code("info", "correct or remove the field"),
     "selects-by-tag": Code("info", "select Dataplanes by their labels"),

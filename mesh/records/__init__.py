@@ -56,6 +56,8 @@ LINEAGE = Record("lineage.", Lineage, cached=4)
 REVERTS = Record("reverts.", int, cached=4)
 # Exists once the first administrators have been bound to their role.
 ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
+# By KIND.NAME: exists once the control plane has created an initial resource, so that a deleted one does not return.
+INITIAL_RESOURCE = Record("initial-resource.", bool)
 # By the range of indexes: the log has the keys that Kubernetes Secrets kept (kube/replicas/keys.py).
 KEYS_RESTORED = Record("keys-restored.", bool)
 # By a hash of the certificate: the self-signed certificate or CA of the servers and its key, as PEM, for backups.

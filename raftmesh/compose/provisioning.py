@@ -53,12 +53,9 @@ def create_certificates(host_names: Sequence[str]) -> None:
 
 
 def set_up_mesh(pods: Sequence[Pod]) -> None:
-    """Enable mTLS, write the services and permissions, and give each sidecar a token."""
+    """Write the services and permissions, and give each sidecar a token."""
     client = connect()
     _wait_for("a leader", client.index)
-    _wait_for("the default mesh", lambda: client.list("Mesh"))
-    if not client.list("MeshIdentity"):
-        _raftmesh("mesh", "init")
     domains = _wait_for("the mesh's identity", lambda: _trust_domains(client))
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(pods, domains)))

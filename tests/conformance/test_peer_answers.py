@@ -47,9 +47,11 @@ RAFTMESH = str(Path(sys.executable).with_name("raftmesh"))
 
 def test_answers(tmp_path: Path) -> None:
     cases = suite_folder("answers")
-    # The script passes no settings on. As in Kuma, policies may write log files anywhere, and services are tags.
+    # The script passes no settings on. As in Kuma, policies may write log files anywhere, services are tags, and
+    # the mesh `default` has no mTLS.
     program = tmp_path / "raftmesh"
     settings = "RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS=/ RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled"
+    settings += " RAFTMESH_DEFAULTS_MTLS=false"
     program.write_text(f'#!/bin/sh\n{settings} exec {shlex.quote(RAFTMESH)} "$@"\n')
     program.chmod(0o755)
     environ = {

@@ -143,6 +143,8 @@ class Defaults(Section, frozen=True):
         access_log_dirs: The directories on a proxy's host in which policies may write access logs, if the proxy's
             runner names none itself, as with kuma-dp. `/` allows every file, as in Kuma.
         skip_mesh_creation: Whether to skip creating the mesh `default`.
+        mtls: Whether the mesh `default` is created with mutual TLS. Without it, as in Kuma, everybody who can reach a
+            proxy can call its application.
         mesh_services_mode: The `meshServices.mode` with which the mesh `default` is created if `compatibility` is 2.14.
             Kuma's default is `Disabled`.
         skip_hostname_generators: Whether to skip creating the default HostnameGenerators.
@@ -155,6 +157,7 @@ class Defaults(Section, frozen=True):
     restrict_outbound: bool | None = None
     access_log_dirs: tuple[str, ...] = ()
     skip_mesh_creation: bool = False
+    mtls: bool = True
     mesh_services_mode: Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"] = "Exclusive"
     skip_hostname_generators: bool = False
     security_profile: Literal["auto", "strict", "compatible"] = "auto"

@@ -29,10 +29,11 @@ from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.kinds.security.rollout import RECORD, rollout_of
 from mesh.naming import copy_name
 from mesh.proxies.identity import identity_for, identity_rank, is_cluster_domain, selector_of
+from mesh.proxies.initial_identity import initial_identity
 from mesh.reader import Reader
 from mesh.records import ENROLLED_ZONE, FORMER_TRUST_DOMAINS, GLOBAL_LINK
 from mesh.redaction import secret_references
-from mesh.resource import Resource
+from mesh.resource import INITIAL_IDENTITY, Resource
 
 _ACCEPT = "or accept Global's with --prefer global"
 # Control planes set the labels of these domains, and give them a meaning.
@@ -150,7 +151,7 @@ def _as_copy(resource: Resource) -> Resource:
     labels = {
         label: value
         for label, value in resource.labels.items()
-        if not label.partition("/")[0].endswith(_RESERVED_LABELS)
+        if label == INITIAL_IDENTITY or not label.partition("/")[0].endswith(_RESERVED_LABELS)
     }
     return Resource(resource.kind, resource.mesh, name, labels, resource.spec)
 
@@ -179,7 +180,9 @@ def _is_untouched(reader: Reader, mesh: Resource[Mesh], zone: str) -> bool:
     """Return whether a mesh is still as a new Global has created it, and no other zone can have received it."""
     if mesh.name != DEFAULT_MESH or mesh.created_ms != mesh.modified_ms:
         return False
-    if reader.list("MeshIdentity", mesh.name) or any(other.name != zone for other in reader.list("Zone")):
+    initial = initial_identity(reader, mesh.name)
+    has_identity = any(identity is not initial for identity in reader.list("MeshIdentity", mesh.name))
+    if has_identity or any(other.name != zone for other in reader.list("Zone")):
         return False
     return _has_default_settings(mesh)
 
@@ -194,7 +197,12 @@ def _has_default_settings(mesh: Resource[Mesh]) -> bool:
 def _add_copies(review: Review, reader: Reader, resources: Sequence[Resource]) -> None:
     for resource in resources:
         stored = reader.get(*resource.key)
-        if stored is not None and not _differing_fields(resource, stored):
+        # Writing the Mesh also removes Global's initial identity, which would compete with that of the zone.
+        if (
+            stored is not None
+            and INITIAL_IDENTITY not in stored.labels
+            and not _differing_fields(resource, stored)
+        ):
             continue
         if resource.kind == "Mesh":
             # The zone keeps its own policies, and may have deleted default ones on purpose.

@@ -12,6 +12,7 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.registry import Needs, analyzer, verbatim
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.initial_identity import initial_identity
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -29,6 +30,9 @@ def check_denied_traffic(mesh: Resource, context: AnalysisContext) -> Iterator[D
     """Report a mesh whose proxies deny all requests, because it has mTLS but no MeshTrafficPermission."""
     view = context.view
     if not denies_everything(mesh.name, view):
+        return
+    # Every new cluster begins like this, and has no calls to deny yet.
+    if initial_identity(view, mesh.name) and not view.list("Dataplane", mesh.name):
         return
     warning = ""
     if context.write is not None:

@@ -1,4 +1,4 @@
-"""Analyzers of the mesh-wide settings that nobody has chosen: timeouts, outlier detection and on-demand loading."""
+"""Analyzers of the mesh-wide settings that nobody has chosen: plaintext, timeouts, outlier detection and loading."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from cp.proxies.loading.reported import redirects_outbounds, reported_client
 from mesh.analysis.analyzers.matching import hazards_of
 from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer
+from mesh.documents.codec import DEFAULT_MESH
+from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH, Mesh, restricts_outbound
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.policy.fallbacks import CIRCUIT_BREAKER
+from mesh.proxies.coverage import has_mtls
 from mesh.proxies.layout import DESTINATION_KINDS, ports_of
-from mesh.resource import Resource
+from mesh.resource import INITIAL_IDENTITY, Resource
 from mesh.view import View
 from observe.diagnosis.inputs import ClusterState
 
@@ -25,6 +28,23 @@ DESTINATION_KB = 100
 CALLED_DESTINATIONS = 10
 # The smallest saving per proxy that is worth advice: about the memory of a proxy with few destinations.
 SAVED_MB_MIN = 10
+
+
+@analyzer("plaintext-mesh", needs=Needs.CLUSTER, category=Category.ADVICE)
+def check_plaintext(state: ClusterState) -> Iterator[Diagnostic]:
+    """Report an initial mesh that publishes applications without mTLS, although nobody has asked for that."""
+    defaults, mesh = state.config.defaults, MESH.get(state.view, "", DEFAULT_MESH)
+    if mesh is None or not defaults.mtls or defaults.skip_mesh_creation or has_mtls(state.view, mesh.name):
+        return
+    # A Mesh that a user has written asks for plaintext.
+    is_ours = INITIAL_IDENTITY in mesh.labels or (
+        mesh.created_ms == mesh.modified_ms and SOURCE_KIND not in mesh.labels
+    )
+    proxies = DATAPLANE.list(state.view, mesh.name)
+    if is_ours and any(required(proxy.spec.networking).inbound for proxy in proxies):
+        yield about(
+            mesh, "plaintext-mesh", "has no mTLS: everybody who can reach a proxy can call its application"
+        )
 
 
 @analyzer("cuts-streams", needs=Needs.CLUSTER)

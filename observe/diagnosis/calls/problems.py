@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from mesh.analysis.codes import CODES
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.registry import KINDS
 from observe.diagnosis.calls import effects, state
@@ -99,6 +100,11 @@ def merge_causes(causes: Iterable[ProbableCause]) -> list[ProbableCause]:
         first.crosses_zones = all(member.crosses_zones for member in group)
         first.covers = {key for member in group for key in member.covers}
         first.problem = replace(first.problem, instances=instances, detail="; ".join(details[:DETAILS_MAX]))
+        if first.problem.code in ("traffic-denied", "permission-denied"):
+            # Each caller needs a command of its own.
+            general = CODES[first.problem.code].remedy
+            remedies = sorted({member.problem.remedy for member in group} - {general})
+            first.problem = replace(first.problem, remedy="; ".join(remedies[:DETAILS_MAX]) or general)
     return [group[0] for group in by_cause.values()]
 
 

@@ -8,9 +8,10 @@ from typing import Any
 
 import click
 
-from mesh.admission.defaults import BY_PORT_NAME
-from mesh.proxies.identity import PATH_BY_ACCOUNT, PATH_BY_SERVICE, new_cluster_domain
-from mesh.resource import DISPLAY_NAME, ORIGIN, UNNAMED_ZONE
+from mesh.documents.codec import decode, to_document
+from mesh.proxies.initial_identity import identity_document, initial_identity, mesh_document
+from mesh.resource import DISPLAY_NAME, ORIGIN
+from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -24,16 +25,9 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 
 _PERMISSION = "allow-all"
 _ALLOWED = f'The MeshTrafficPermission "{_PERMISSION}" lets all services of this zone call each other.'
-_DENIED = "Calls are denied until a MeshTrafficPermission allows them."
+_DENIED = "Calls are denied until a MeshTrafficPermission allows them; see `raftmesh mesh allow --help`."
 _POLL_S = 0.2
 _IDENTITY_READY_S = 60.0
-_IDENTITY_SPEC: dict[str, Any] = {
-    "selector": {"dataplane": {"matchLabels": {}}},
-    "provider": {
-        "type": "Bundled",
-        "bundled": {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True},
-    },
-}
 
 
 @command("init")
@@ -53,6 +47,7 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     """Create a mesh with mTLS, or add mTLS to one without proxies.
 
     Each zone generates its own CA, whose key stays there. Calls are denied until a MeshTrafficPermission allows them.
+    The mesh `default` of a new cluster has mTLS already; after this command, writing its Mesh does not turn that off.
     """
     client = connection.client()
     _wait_until_ready(client, wait_s)
@@ -64,33 +59,34 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
             "--allow-all: does not apply to a global control plane, because each zone has its own trust domain; "
             "omit it here, and run this command with it in each zone"
         )
-    documents: list[dict[str, Any]] = []
+    zone = "ZONE" if mode == "global" else settings["multizone"]["zone"]["name"]
+    identity = identity_document(mesh, mode, zone, may_have_pods=may_have_pods)
+    writes = [Put(identity, if_version=0)]
     try:
         stored = client.get("Mesh", mesh).document
     except NotFound:
-        new_mesh = {"type": "Mesh", "name": mesh, "meshServices": {"mode": "Exclusive"}}
-        documents.append(new_mesh | (BY_PORT_NAME if may_have_pods else {}))
+        writes.insert(0, Put(mesh_document(mesh, may_have_pods=may_have_pods), if_version=0))
     else:
-        if identities := client.list("MeshIdentity", mesh=mesh):
-            if mode == "global" and all(label_of(identity, ORIGIN) == "zone" for identity in identities):
-                raise CommandError(
-                    f'the MeshIdentities of mesh "{mesh}" only apply in the zones that wrote them; '
-                    "run this command in each zone that has none"
-                )
-            if allow_all and _allow_all(client, mesh, reason):
-                show(output, {"written": True}, _ALLOWED)
-            else:
-                show(output, {"written": False}, f'nothing to do: mesh "{mesh}" already has mTLS')
+        identities = client.list("MeshIdentity", mesh=mesh)
+        if initial := initial_identity(View.of(map(decode, identities)), mesh):
+            identity = _adopted(client, to_document(initial), identity)
+            writes = [Put(identity)]
+        elif not identities:
+            _require_unused(client, stored)
+        elif mode == "global" and all(label_of(other, ORIGIN) == "zone" for other in identities):
+            raise CommandError(
+                f'the MeshIdentities of mesh "{mesh}" only apply in the zones that wrote them; '
+                "run this command in each zone that has none"
+            )
+        elif allow_all and _allow_all(client, mesh, reason):
+            show(output, {"written": True}, _ALLOWED)
             return
-        _require_unused(client, stored)
-    # The default path needs the label kuma.io/workload, which many Dataplanes lack.
-    spec, domain = _identity_spec(settings, mesh, PATH_BY_ACCOUNT if may_have_pods else PATH_BY_SERVICE)
+        else:
+            show(output, {"written": False}, f'nothing to do: mesh "{mesh}" already has mTLS')
+            return
     advice = _trust_advice(client, mode, mesh)
-    # A zone that has joined Global requires this label.
-    labels = {ORIGIN: mode}
-    documents.append({"type": "MeshIdentity", "mesh": mesh, "name": "main", "labels": labels, "spec": spec})
-    creations = [Put(document, if_version=0) for document in documents]
-    client.transact(creations, reason=reason or "initialization of the mesh")
+    client.transact(writes, reason=reason or "initialization of the mesh")
+    domain = identity["spec"]["spiffeID"].get("trustDomain") or f"{mesh}.{zone}.mesh.local"
     if allow_all:
         _allow_all(client, mesh, reason)
     names = f"its services are spiffe://{domain}/service/NAME"
@@ -169,14 +165,14 @@ def _main_identity_name(client: Client, mesh: str) -> str:
     return min(names, default="main")
 
 
-def _identity_spec(settings: dict[str, Any], mesh: str, path: str) -> tuple[dict[str, Any], str]:
-    """Return the spec of the mesh's identity, and its trust domain as it is shown to the user."""
-    zone = "ZONE" if settings["mode"] == "global" else settings["multizone"]["zone"]["name"]
-    if zone != UNNAMED_ZONE:
-        return _IDENTITY_SPEC | {"spiffeID": {"path": path}}, f"{mesh}.{zone}.mesh.local"
-    # All unnamed clusters would have the same trust domain, and could not be federated without changing it.
-    domain = new_cluster_domain(mesh)
-    return _IDENTITY_SPEC | {"spiffeID": {"path": path, "trustDomain": domain}}, domain
+def _adopted(client: Client, initial: dict[str, Any], fresh: dict[str, Any]) -> dict[str, Any]:
+    """Return the initial identity without its label, so that it no longer gives way to a Mesh."""
+    is_named = "trustDomain" not in fresh["spec"]["spiffeID"]
+    users = ("Dataplane", "MeshTrafficPermission")
+    # A cluster that was named since its start can still have a trust domain with that name.
+    if is_named and not any(client.list(kind, mesh=fresh["mesh"]) for kind in users):
+        return fresh
+    return fresh | {"spec": initial["spec"]}
 
 
 def _require_unused(client: Client, mesh: dict[str, Any]) -> None:

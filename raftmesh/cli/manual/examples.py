@@ -116,7 +116,7 @@ readmit dataplane web-1  # end that revocation
 readmit expired-tokens  # after hosts were off for too long
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
-mesh init --allow-all  # turn on mutual TLS, before the first proxy starts
+mesh init --allow-all  # let all services of the mesh call each other, with mutual TLS
 mesh status  # which identities the proxies of the mesh "default" have
 mesh tls permissive api db  # let two services accept callers without a proxy
 mesh tls  # who still calls in plaintext

@@ -15,7 +15,7 @@ from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.documents.codec import DEFAULT_MESH, decode
 from mesh.kinds.mesh import MESH
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import INITIAL_IDENTITY, Resource, ResourceKey
 from mesh.signing_secrets import token_key_prefix
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.migration.selection import key_of
@@ -71,7 +71,7 @@ def _spec(resource: Resource) -> Any:
 
 
 def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bool:
-    """Whether a mesh has nothing but its initial policies and a signing key."""
+    """Whether a mesh has nothing but its initial policies, its initial identity and a signing key."""
     known = {resource.key for resource in initial}
     documents = [
         document
@@ -80,4 +80,7 @@ def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bo
         for document in target.items(path_of(kind, mesh.name))
     ]
     keys = token_key_prefix(mesh.name)
-    return all(key_of(item) in known or item["name"].startswith(keys) for item in documents)
+    return all(
+        key_of(item) in known or item["name"].startswith(keys) or INITIAL_IDENTITY in item.get("labels", ())
+        for item in documents
+    )

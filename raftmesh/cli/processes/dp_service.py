@@ -193,10 +193,12 @@ def _port_problems(
 
 
 def log_ports(options: Options, flags: RunFlags) -> None:
-    """Log where the proxy accepts calls, and warn if other machines can reach the application without it."""
+    """Log the proxy's ports and the permissions that it needs, and warn if callers can bypass it."""
     assert options.resource is not None
     networking = options.resource["networking"]
     address = networking["address"]
+    for command in _allow_commands(options.resource):
+        log.info("if the mesh denies a call of this proxy, allow it with `%s`", command)
     for inbound in networking["inbound"] if _has_own_ports(flags) else ():
         app_port = inbound["servicePort"]
         log.info(
@@ -212,6 +214,17 @@ def log_ports(options: Options, flags: RunFlags) -> None:
                 app_port,
                 LOOPBACK,
             )
+
+
+def _allow_commands(dataplane: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the command that allows the calls to each service of this zone for which a proxy has an outbound."""
+    networking, mesh = dataplane["networking"], dataplane["mesh"]
+    inbounds = networking["inbound"]
+    caller = inbounds[0]["tags"]["kuma.io/service"] if inbounds else dataplane["labels"]["kuma.io/workload"]
+    option = "" if mesh == "default" else f" --mesh {mesh}"
+    for server in dict.fromkeys(outbound["backendRef"].get("name") for outbound in networking["outbound"]):
+        if server:
+            yield f"raftmesh mesh allow {caller} --to {server}{option}"
 
 
 # --- `--proxy-type ingress` or `egress` without a file -------------------------------------------

@@ -38,7 +38,7 @@ export KUMA_API_SERVER_HTTP_PORT=6681 KUMA_API_SERVER_HTTPS_PORT=6682 KUMA_DP_SE
 export KUMA_DIAGNOSTICS_SERVER_PORT=6680 KUMA_MONITORING_ASSIGNMENT_SERVER_PORT=6676 KUMA_INTER_CP_SERVER_PORT=6683
 export KUMA_INTER_CP_CATALOG_INSTANCE_ADDRESS=127.0.0.1 KUMA_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN=true
 export RAFTMESH_RAFT_DATA_DIR=data/source RAFTMESH_RAFT_LISTEN=127.0.0.1:6683
-export RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled
+export RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled RAFTMESH_DEFAULTS_MTLS=false
 {program} run > kuma.log 2>&1 &
 cat > legacy-1.yaml <<END
 type: Dataplane
@@ -107,7 +107,7 @@ def test_the_unnumbered_pages_work_as_they_are_written(tmp_path: Path) -> None:
                 made.follow(step)
 
 
-def start_cluster_without_identity(shell: Terminal) -> None:
+def start_cluster_without_mesh_init(shell: Terminal) -> None:
     for step in example(PRACTICE_CLUSTER):
         shell.follow(step._replace(script=step.script.replace("mesh init --allow-all", "doctor")))
 
@@ -117,7 +117,7 @@ def start_cluster_without_identity(shell: Terminal) -> None:
 @pytest.mark.long
 def test_documented_steps_enable_mtls_on_a_plaintext_mesh(tmp_path: Path) -> None:
     with terminal(tmp_path) as shell:
-        start_cluster_without_identity(shell)
+        start_cluster_without_mesh_init(shell._replace(environ={"RAFTMESH_DEFAULTS_MTLS": "false"}))
         for step in example("howto/add-a-service.md"):
             # The output on that page is that of a mesh with mTLS.
             if step.shown is None:
@@ -133,7 +133,7 @@ def test_documented_steps_enable_mtls_on_a_plaintext_mesh(tmp_path: Path) -> Non
 @pytest.mark.long
 def test_the_migration_from_kuma_works_as_it_is_written(tmp_path: Path) -> None:
     with terminal(tmp_path) as made:
-        start_cluster_without_identity(made)
+        start_cluster_without_mesh_init(made)
         made.follow(Step(KUMA.format(program=os.environ.get("KUMA_CP", "raftmesh cp")), None))
         made.follow(Step(KUMA_TOKEN, "issued\n"))
         for step in example("howto/migrate-from-kuma.md"):

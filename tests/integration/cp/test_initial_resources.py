@@ -72,7 +72,11 @@ async def test_three_replicas_create_everything_once(make_api: ApiFactory) -> No
     mesh = [event["index"] for event in await events(replicas[1]) if event["type"] == "Mesh"][-1]
     with_it = {(e["type"], e["name"]) for e in await events(replicas[1]) if e["index"] == mesh}
     # Nobody ever saw a mesh without its policies, or without a key for its tokens.
-    assert with_it == POLICIES | {("Mesh", "default"), ("Secret", "dataplane-token-signing-key-default-1")}
+    assert with_it == POLICIES | {
+        ("Mesh", "default"),
+        ("Secret", "dataplane-token-signing-key-default-1"),
+        ("Config", "initial-resource.mesh.default"),
+    }
 
 
 async def test_the_initial_admin_token_has_the_admin_identity_and_is_valid_for_ten_years(

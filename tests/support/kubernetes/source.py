@@ -14,7 +14,7 @@ import aiohttp
 
 from chaos.fault_proxy import FaultProxy
 from chaos.memory.store import MemoryStore
-from chaos.minimal_settings import LOOPBACK, NO_KEYS
+from chaos.minimal_settings import LOOPBACK, NO_KEYS, PLAINTEXT
 from chaos.waiting import eventually
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
@@ -188,7 +188,7 @@ class Scene:
             "RAFTMESH_RUNTIME_KUBERNETES_NAMESPACES": self.shop,
         }
         store = store or MemoryStore()
-        started = Worker(load(None, LOOPBACK | NO_KEYS | settings | environ).config, store)
+        started = Worker(load(None, LOOPBACK | NO_KEYS | PLAINTEXT | settings | environ).config, store)
         running = await self._stack.enter_async_context(AsyncExitStack())
         running.push_async_callback(started.stop)
         await started.start()

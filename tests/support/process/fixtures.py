@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 
 import aiohttp
@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from chaos.commands import run
+from chaos.minimal_settings import PLAINTEXT
 from chaos.waiting import eventually
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
@@ -22,8 +23,12 @@ from raftmesh.demo.scenario import STEP_TIMEOUT_S
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _without_tokens(localhost_is_admin: None) -> None:
-    """Many of these tests use plain HTTP clients."""
+def _without_tokens(localhost_is_admin: None) -> Iterator[None]:
+    """Many of these tests use plain HTTP clients. Their mesh has no mTLS, unless they call `init_mesh`."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in PLAINTEXT.items():
+            patch.setenv(name, value)
+        yield
 
 
 @pytest.fixture

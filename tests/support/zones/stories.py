@@ -93,6 +93,8 @@ async def linked(
     """
     # Otherwise, Kuma refuses to delete a zone until long after it has disconnected.
     settings = {"mode": "global", "store": {"unsafeDelete": top != RAFTMESH}, **WITH_DEFAULT_MESH}
+    if top == RAFTMESH:  # the stories begin with the same mesh on every Global
+        settings["defaults"] = WITH_DEFAULT_MESH["defaults"] | {"mtls": False}
     global_ = await harness.cluster("global", global_size, settings, implementation=top)
     await global_.until_has("Mesh", "default")
     address = harness.network.client_address

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 
 from msgspec.structs import replace
 
 from mesh.analysis.analyzers.denied_traffic import denies_everything
-from mesh.analysis.diagnostic import diagnostic
+from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxy_state import stopped_ports
+from mesh.documents.codec import DEFAULT_MESH
 from mesh.kinds.proxies.pods import is_pod, readable_name
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
@@ -368,7 +370,8 @@ def _renamed_caller(symptom: Symptom, policies: Sequence[Resource]) -> str:
 def _denied(symptom: Symptom) -> ProbableCause:
     evidence, mesh = symptom.evidence, symptom.target.mesh
     if evidence.once(("denied", mesh), lambda: denies_everything(mesh, evidence.view)):
-        return ProbableCause(diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests"))
+        problem = diagnostic("traffic-denied", ("Mesh", mesh, mesh, ""), "denies all requests")
+        return ProbableCause(_with_allow_command(problem, symptom))
     if symptom.failure.policy == revocation.POLICY:
         return ProbableCause(symptom.problem("revoked-caller", "is refusing a revoked instance"))
     policies = evidence.policies(PERMISSION, symptom.servers)
@@ -402,9 +405,21 @@ def _denied(symptom: Symptom) -> ProbableCause:
     elif renamed := _renamed_caller(symptom, policies):
         # The permissions are as they should be, and have worked.
         return ProbableCause(symptom.problem("permission-denied", "is denying calls", f"{detail}; {renamed}"))
-    return ProbableCause(
-        symptom.problem("permission-denied", "is denying calls", detail), suspects, True, covers=covers
-    )
+    problem = symptom.problem("permission-denied", "is denying calls", detail)
+    return ProbableCause(_with_allow_command(problem, symptom), suspects, True, covers=covers)
+
+
+def _with_allow_command(problem: Diagnostic, symptom: Symptom) -> Diagnostic:
+    """Return a problem whose remedy is the command that allows the denied call, if no permission forbids it."""
+    source, mesh = symptom.source, symptom.target.mesh
+    if symptom.failure.policy or not symptom.callers or source.mesh != mesh or symptom.is_remote:
+        return problem
+    caller = readable_name(source.name)
+    if not symptom.evidence.zone:  # on Global
+        caller += f"@{symptom.callers[0].zone}"
+    words = ["raftmesh", "mesh", "allow", caller, "--to", readable_name(symptom.name)]
+    command = shlex.join(words if mesh == DEFAULT_MESH else [*words, "--mesh", mesh])
+    return replace(problem, remedy=f"if the call is wanted, run `{command}`")
 
 
 def _strings(value: object) -> Iterator[str]:

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from mesh.documents.codec import decode
 from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RENAME
 from mesh.redaction import secret_references
-from mesh.resource import DISPLAY_NAME
+from mesh.resource import DISPLAY_NAME, INITIAL_IDENTITY
 from mesh.signing_secrets import LOCAL, TOKEN_KEY, token_key_prefix
 
 Document = Mapping[str, Any]
@@ -93,7 +93,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
         other = there.get(_key(document))
         if other is None:
             missing.append(_copied(document))
-        elif _content(document) != _content(other) and (kind != "Mesh" or has_settings):
+        elif _differs(document, other) and (kind != "Mesh" or has_settings):
             differing.append(Difference(kind, mesh, name, _effect(kind, name)))
             replacing.append(_copied(document))
     return Comparison(tuple(missing), tuple(differing), tuple(replacing))
@@ -135,6 +135,14 @@ def _key(document: Document) -> tuple[str, str, str]:
     return str(document["type"]), str(document.get("mesh", "")), str(document["name"])
 
 
+def _differs(own: Document, of_global: Document) -> bool:
+    # The initial identity of Global would give running proxies mTLS, or another CA.
+    brings_identity = INITIAL_IDENTITY in of_global.get("labels", ()) and INITIAL_IDENTITY not in own.get(
+        "labels", ()
+    )
+    return brings_identity or _content(own) != _content(of_global)
+
+
 def _content(document: Document) -> dict[str, Any]:
     left_out = _IRRELEVANT | _ONLY_AT_CREATION
     return {
@@ -147,6 +155,9 @@ def _content(document: Document) -> dict[str, Any]:
 def _copied(document: Document) -> dict[str, Any]:
     """Return the document to create on Global. A Mesh skips default policies, since the zone has its policies."""
     copied = {name: value for name, value in document.items() if name not in _IRRELEVANT}
+    # Without this label, the Mesh would return to the zone as a request for plaintext.
+    if supplier := document.get("labels", {}).get(INITIAL_IDENTITY):
+        copied["labels"] = {INITIAL_IDENTITY: supplier}
     return copied | ({"skipCreatingInitialPolicies": ["*"]} if document["type"] == "Mesh" else {})
 
 

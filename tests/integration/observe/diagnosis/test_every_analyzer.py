@@ -515,6 +515,12 @@ EXAMPLES = {
         stored=[records.REPLICA_MAJORITY.resource("node a")],
         fault=pretend_kubernetes,
     ),
+    "check_plaintext": Example(
+        "plaintext-mesh",
+        "has no mTLS",
+        stored=[mesh(labels={"raftmesh.io/initial-identity": "zone"}), WEB],
+        environ={"KUMA_DEFAULTS_MTLS": "true", "RAFTMESH_DEFAULTS_SKIP_MESH_CREATION": "false"},
+    ),
     "check_implicit_timeout": Example(
         "cuts-streams", "because no MeshTimeout", stored=[WEB, mesh_service("web")]
     ),
