@@ -39,6 +39,8 @@ WATCH_MESSAGES_BYTES_MAX = 16 * MIB
 
 # Users whose roles are cached; for others they are looked up at each request.
 ACCESS_USERS_MAX = 4_096
+# The users for whom a worker remembers which credentials to remove from messages.
+SCRUBBED_USERS_MAX = 128
 
 # --- time ---------------------------------------------------------------------------------
 # Timeout of a read for an index that this replica does not have yet: longer than an election, shorter than the

@@ -24,7 +24,7 @@ KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
 # On a signing key that is about to be deleted, whose tokens are signed again: the ID of the rotation (ADR 259).
 RETIRING = "raftmesh.io/retiring"
 # These kinds configure a CA, so they may refer to the Secret with its key.
-_CAS = ("Mesh", "MeshIdentity")
+CA_KINDS = ("Mesh", "MeshIdentity")
 
 
 def token_key_prefix(mesh: str) -> str:
@@ -77,7 +77,7 @@ def reference_errors(resource: Resource, reader: Reader) -> list[FieldError]:
     errors = []
     for path, name in secret_references(resource):
         signed = signs(reader, mesh, name)
-        if signed and (resource.kind not in _CAS or name.startswith(TOKEN_KEY)):
+        if signed and (resource.kind not in CA_KINDS or name.startswith(TOKEN_KEY)):
             reason = f'the Secret "{name}" holds the key that signs {signed}; use another Secret'
             errors.append(FieldError(path, reason))
     return errors

@@ -47,6 +47,8 @@ BindingHolds:
 - integration/policies/test_users.py::test_other_policies_cannot_admit_a_client_that_a_mandatory_permission_denies
 NoUnaskedUndo:
 - integration/process/test_guards.py::test_a_stranger_undoes_nothing_and_a_denial_is_not_undone_unasked
+CredentialsForEditors:
+- integration/cp/api/test_credentials.py::test_no_route_shows_a_reader_the_credentials_that_envoy_has
 OwnMeshOnly:
 - integration/cp/auth/test_hidden_meshes.py::test_no_api_route_leaks_a_mesh_that_the_user_may_not_read
 NoIdleDenial:

@@ -19,6 +19,7 @@ from cp.api.requests.consistency import INDEX, is_stale, require_current
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
 from cp.api.requests.public_url import has_forwarded_origin
+from cp.api.requests.redaction import without_quoted_credentials
 from cp.api.requests.scope import check_scope
 from cp.api.routing import Route, served_routes
 from cp.auth.rights import Right
@@ -135,6 +136,12 @@ def _around(
                     log.warning("%s %s: response aborted: %s", request.method, request.path, error)
                 raise ConnectionAbortedError("response aborted") from error
             response = to_response(method_not_allowed(error, request, methods), request)
+        if (
+            isinstance(response, web.Response)
+            and response.content_type == "application/json"
+            and isinstance(response.body, bytes)
+        ):
+            response.body = await without_quoted_credentials(request, context, response.body)
         if not response.prepared and INDEX_HEADER not in response.headers:
             response.headers[INDEX_HEADER] = str(request.get(INDEX, context.live.index))
         if is_stale(context):

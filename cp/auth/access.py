@@ -12,6 +12,7 @@ With either type, a user who has a built-in role, such as read-only, has exactly
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Literal
 
 from cp.auth import builtin_roles, role_rules, roles
@@ -154,11 +155,23 @@ class Access:
         if self._is_rbac:
             live.subscribe(self._follow)
 
+    def with_role_meshes(self, user: User) -> User:
+        """Return an authenticated user together with the meshes to which the user's roles are limited."""
+        meshes = roles.meshes_of(self._rules_of(user)) if self._by_roles(user) else None
+        return user if meshes is None else replace(user, role_meshes=meshes)
+
+    def authorize_discovery(self, user: User) -> None:
+        """Check that the user may list the proxies that Prometheus scrapes."""
+        if builtin_roles.PREFIX + builtin_roles.PROMETHEUS not in user.groups:
+            self.authorize_path(user, Right.READ)
+
     def authorize_path(self, user: User, right: Right) -> None:
         """Check that the user has the right that an API route declares, for at least some resource.
 
         This runs before the request body is read. The handler then authorizes the specific resource.
         """
+        if builtin_roles.is_limited(user) and not self._rules_of(user):
+            raise access_denied(user, "use the API with this role")
         if right is Right.OPERATE:
             self.authorize_operation(user)
         elif right is Right.METADATA:

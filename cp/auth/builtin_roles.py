@@ -1,4 +1,4 @@
-"""The built-in roles: read-only, mesh owner and service owner (docs/security/roles.md, ADR 61).
+"""The built-in roles: read-only, mesh owner, service owner and Prometheus (docs/security/roles.md, ADR 61).
 
 A built-in role is a group with a reserved name. A token, a login or a client certificate can therefore carry it, and it
 needs no AccessRole resource. A user who has one is limited to its rules, regardless of `access.type`.
@@ -14,8 +14,9 @@ from cp.auth.users import ADMIN_GROUP, ONLY_MESH, User
 from mesh.resource import ENV, K8S_NAMESPACE
 
 PREFIX = "mesh-system:role:"
-READ_ONLY, MESH_OWNER, SERVICE_OWNER = ROLES = ("read-only", "mesh-owner", "service-owner")
-FORMS = f"{PREFIX}{READ_ONLY}, {PREFIX}{MESH_OWNER}:MESH or {PREFIX}{SERVICE_OWNER}:MESH:SERVICE"
+ROLES = ("read-only", "mesh-owner", "service-owner", "prometheus")
+READ_ONLY, MESH_OWNER, SERVICE_OWNER, PROMETHEUS = ROLES
+FORMS = f"{PREFIX}{READ_ONLY}, {PREFIX}{PROMETHEUS}, {PREFIX}{MESH_OWNER}:MESH or {PREFIX}{SERVICE_OWNER}:MESH:SERVICE"
 SERVICE_SCOPE = (
     f"a service owner's policy must refer only to its service, by name or by labels that include {ENV}: universal "
     f"or its {K8S_NAMESPACE}"
@@ -23,13 +24,14 @@ SERVICE_SCOPE = (
 
 _NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,252}"  # in particular, no wildcard
 ROLE_GROUP = re.compile(
-    rf"{PREFIX}(?:{READ_ONLY}|{MESH_OWNER}:({_NAME})|{SERVICE_OWNER}:({_NAME}):({_NAME}))"
+    rf"{PREFIX}(?:{READ_ONLY}|{PROMETHEUS}|{MESH_OWNER}:({_NAME})|{SERVICE_OWNER}:({_NAME}):({_NAME}))"
 )
 
 
 def group_of(role: str, mesh: str, service: str) -> str:
     """Return the reserved group name for a built-in role, including the mesh and service if the role has them."""
-    return PREFIX + ":".join((role, mesh, service)[: ROLES.index(role) + 1])
+    scope = {MESH_OWNER: (mesh,), SERVICE_OWNER: (mesh, service)}.get(role, ())
+    return PREFIX + ":".join((role, *scope))
 
 
 def is_limited(user: User) -> bool:

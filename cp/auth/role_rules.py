@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cp.auth.builtin_roles import ROLE_GROUP
+from cp.auth.builtin_roles import PREFIX, PROMETHEUS, ROLE_GROUP
 from cp.auth.roles import Rules
 from cp.auth.users import User
 from mesh.confinement.declarations import kinds_allowed_for
@@ -32,7 +32,7 @@ _FOR_OWN_PROXIES = kinds_allowed_for(Owner.SERVICE)
 
 
 def rules_of(user: User, *, reaches_pods: bool) -> Rules:
-    """Return the RBAC rules of a user's built-in roles. A malformed role group grants nothing.
+    """Return the RBAC rules of a user's built-in roles. Prometheus's and a malformed role group have none.
 
     Args:
         reaches_pods: Whether the policies of this control plane can select Kubernetes pods.
@@ -40,7 +40,7 @@ def rules_of(user: User, *, reaches_pods: bool) -> Rules:
     rules: list[Rule] = []
     for group in user.groups:
         match = ROLE_GROUP.fullmatch(group)
-        if match is not None:
+        if match is not None and group != PREFIX + PROMETHEUS:
             owned_mesh, service_mesh, service = match.groups(default="")
             rules += _rules(owned_mesh or service_mesh, service, reaches_pods)
     return tuple(rules)

@@ -132,6 +132,19 @@ def may_everything(rules: Rules) -> bool:
     )
 
 
+def meshes_of(rules: Rules) -> frozenset[str] | None:
+    """Return the meshes that RBAC rules are about; None if one of them covers more, or none names a mesh."""
+    meshes: set[str] = set()
+    for rule in rules:
+        if rule.mesh not in ("", ANY_MESH):
+            meshes.add(rule.mesh)
+        elif rule.types == ("Mesh",) and rule.names:
+            meshes.update(rule.names)
+        elif set(rule.access) - {"VIEW_CONTROL_PLANE_METADATA"}:
+            return None
+    return frozenset(meshes) or None
+
+
 def _grants_content(rules: Rules, access: str, resource: Resource) -> bool:
     kind = KINDS[resource.kind]
     return any(

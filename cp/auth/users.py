@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
 SYSTEM = "mesh-system:"  # prefix of names that are reserved for the system
@@ -13,16 +13,21 @@ UNAUTHENTICATED = "mesh-system:unauthenticated"
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """An API client's user name and groups. `str()` gives the form that responses and logs show."""
+    """An API client's user name and groups. `str()` gives the form that responses and logs show.
+
+    Attributes:
+        role_meshes: The meshes for which the user has roles; None if a role covers all meshes, or the user has none.
+    """
 
     name: str
     groups: tuple[str, ...] = ()
+    role_meshes: frozenset[str] | None = None
 
     def __str__(self) -> str:
         return f"{self.name}/{','.join(self.groups)}"
 
     def with_groups(self, *groups: str) -> User:
-        return User(self.name, self.groups + groups)
+        return replace(self, groups=self.groups + groups)
 
 
 ADMIN = User("mesh-system:admin", (ADMIN_GROUP, AUTHENTICATED))
@@ -37,8 +42,10 @@ ONLY_MESH = "mesh-system:only-mesh:"
 def own_meshes(user: User) -> frozenset[str] | None:
     """Return the only meshes that a user may see, or None if the user may see all of them."""
     meshes = frozenset(group.removeprefix(ONLY_MESH) for group in user.groups if group.startswith(ONLY_MESH))
-    if not meshes or ADMIN_GROUP in user.groups:
+    if ADMIN_GROUP in user.groups:
         return None
+    if not meshes:
+        return user.role_meshes
     # The empty name would give access to the cluster-wide resources.
     return meshes - {""}
 

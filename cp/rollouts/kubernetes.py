@@ -13,7 +13,7 @@ from mesh.documents.codec import decode
 from mesh.documents.kubernetes import to_kubernetes
 from mesh.documents.ownership import MIRROR, SOURCE_KIND, is_from_kubernetes, source_namespace, without_source
 from mesh.kinds.security.rollout import Rollout
-from mesh.redaction import redact_resource
+from mesh.redaction import Hide, redact_resource
 from mesh.resource import ORIGIN, Resource
 from raftmesh_api.rollouts import KubernetesChange
 
@@ -43,7 +43,7 @@ def changes_in_log(state: MeshState, step: Rollout) -> Wanted:
     return changes
 
 
-def next_change(state: MeshState, step: Rollout) -> KubernetesChange | None:
+def next_change(state: MeshState, step: Rollout, hide: Hide) -> KubernetesChange | None:
     """Return the next Kubernetes object that the operator must apply or delete for a rollout step, or None.
 
     Objects are requested one at a time, so that the new certificate issuer exists before the old one is removed.
@@ -57,7 +57,7 @@ def next_change(state: MeshState, step: Rollout) -> KubernetesChange | None:
     name = resource.name.removesuffix(f".{resource.namespace}")
     if document is None:
         return KubernetesChange(key.kind, resource.namespace, name)
-    shown = redact_resource(replace(resource, name=name, labels=without_source(resource.labels)))
+    shown = redact_resource(replace(resource, name=name, labels=without_source(resource.labels)), hide)
     manifest = to_kubernetes(shown)
     if resource.namespace and not state.on_global:  # the system namespace of a zone with a Global requires it
         manifest["metadata"]["labels"][ORIGIN] = "zone"

@@ -26,7 +26,7 @@ from mesh.kinds.security.rollout import Rollout, rollout_of
 from mesh.proxies.coverage import allows_plain_text, gap_of, mtls_issuer, permissive_policies
 from mesh.proxies.identity import is_ready
 from mesh.records.rollouts import RolloutOutline, RolloutRun
-from mesh.redaction import redact_resource
+from mesh.redaction import Hide, redact_resource
 from mesh.wording import some_of
 from raftmesh_api.rollouts import (
     AwaitedProxy,
@@ -64,6 +64,7 @@ def describe_plan(
     Args:
         ignored: The proxies that the rollout would not wait for.
         sees_mesh: Tells whether the user may see a mesh. The names of proxies in other meshes are hidden.
+        hide: What is redacted from the resources that it changes.
     """
     outline = outline_of(state.mesh, rollout)
     if rollout.command == RETURN:
@@ -106,7 +107,9 @@ def is_run_by_global(state: MeshState) -> bool:
     return state.is_federated and secret is not None and secret.origin == "global"
 
 
-def describe_run(state: MeshState, run: RolloutRun, now_s: float, sees_mesh: SeesMesh) -> RolloutStatus:
+def describe_run(
+    state: MeshState, run: RolloutRun, now_s: float, sees_mesh: SeesMesh, hide: Hide = Hide.ALL
+) -> RolloutStatus:
     """Return the API status of a rollout: its progress and the proxies that it waits for, or its outcome.
 
     Args:
@@ -132,15 +135,17 @@ def describe_run(state: MeshState, run: RolloutRun, now_s: float, sees_mesh: See
         updated=rfc3339(int(run.updated_s) * 1000),
     )
     if run.state == "Completed":
-        return _with_changes(state, status, outline)
+        return _with_changes(state, status, outline, hide)
     if run.has_ended:
         return status
     if is_run_by_global(state):
         return replace(status, state="Running", message="", run_by_global=True)
-    return _with_waiting(state, status, run, sees_mesh) if run.state == "Running" else status
+    return _with_waiting(state, status, run, sees_mesh, hide) if run.state == "Running" else status
 
 
-def _with_changes(state: MeshState, status: RolloutStatus, outline: RolloutOutline) -> RolloutStatus:
+def _with_changes(
+    state: MeshState, status: RolloutStatus, outline: RolloutOutline, hide: Hide
+) -> RolloutStatus:
     """Add the resources that a completed rollout changed to its status, so that users can update their files.
 
     Resources managed in Kubernetes are omitted, because the user has already applied those changes.
@@ -149,17 +154,17 @@ def _with_changes(state: MeshState, status: RolloutStatus, outline: RolloutOutli
     for key in outline.changed:
         resource = state.view.get(*key)
         if resource is not None and not kubernetes.is_owned(state, resource):
-            documents.append(document_of(redact_resource(resource)))
+            documents.append(document_of(redact_resource(resource, hide)))
     return replace(status, changed=tuple(documents), removed_identities=outline.removed_identities)
 
 
 def _with_waiting(
-    state: MeshState, status: RolloutStatus, run: RolloutRun, sees_mesh: SeesMesh
+    state: MeshState, status: RolloutStatus, run: RolloutRun, sees_mesh: SeesMesh, hide: Hide
 ) -> RolloutStatus:
     rollout = rollout_of(state.view, state.mesh)
     assert rollout is not None
     if due := due_rollout(rollout, run):
-        change = kubernetes.next_change(state, due)
+        change = kubernetes.next_change(state, due, hide)
         if change is None:
             return status
         reason = f'the change of {change.kind} "{change.name}" has not arrived from Kubernetes'
@@ -183,7 +188,9 @@ def _group_by_reason(proxies: Iterable[AwaitedProxy], sees_mesh: SeesMesh) -> li
     return [f"{some_of(names)}: {reason}" for reason, names in names_by_reason.items()]
 
 
-def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> IdentityStatus:
+def describe_identities(
+    state: MeshState, now_s: float, sees_mesh: SeesMesh, hide: Hide = Hide.ALL
+) -> IdentityStatus:
     """Return a mesh's certificate issuers, the proxies that have no issuer, and any unfinished rollout."""
     unknown = "see its status in each zone" if state.on_global else "not checked yet"
     identities = []
@@ -213,6 +220,6 @@ def describe_identities(state: MeshState, now_s: float, sees_mesh: SeesMesh) -> 
         ),
         proxies_by_issuer=dict(sorted(issuers.items())),
         without_identity=tuple(without_identity),
-        rollout=describe_run(state, run, now_s, sees_mesh) if run else None,
+        rollout=describe_run(state, run, now_s, sees_mesh, hide) if run else None,
         awaited_by_switch=mtls_rollout.awaited_proxies(state.view, state.mesh),
     )

@@ -21,6 +21,7 @@ from mesh.kinds.security.revoked_certificates import list_of_global
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.redaction import secret_references
 from mesh.resource import ResourceKey
+from mesh.signing_secrets import TOKEN_KEY
 
 
 class Needed(NamedTuple):
@@ -52,6 +53,11 @@ def needed_secrets(edit: Edit, config: Config, *, is_strict: bool = False) -> It
             "only an administrator may edit a revocation list; use `raftmesh revoke` or `raftmesh readmit`"
         )
         yield Needed(ResourceKey("GlobalSecret", "", ""), reason)
+    if resource.kind == "Secret" and any(
+        name.startswith(TOKEN_KEY) for name in (resource.name, resource.display_name)
+    ):
+        reason = "a signing key can issue tokens without any limit; ask an administrator"
+        yield Needed(ResourceKey("Secret", "", ""), reason)
     context = Context(
         reaches_egress=True,
         admin_port=config.bootstrap_server.params.admin_port,

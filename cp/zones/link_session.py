@@ -47,6 +47,7 @@ from mesh.kinds.security.rollout import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
 from mesh.records.links import LinkStatus
+from mesh.redaction import without_url_credentials
 from mesh.view import View
 from raftmesh_api.version import BASED_ON_KUMA, version
 from raftstore.port import Store
@@ -162,7 +163,7 @@ class LinkSession:
             via=replica,
             preconditions=target.preconditions,
         )
-        settings = redact_settings(self._config)
+        settings = without_url_credentials(redact_settings(self._config))
         # This tells a Kuma Global that pod names contain their namespaces.
         settings["store"]["type"] = "kubernetes" if self._config.on_kubernetes else "raft"
         node = make_node(

@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple
 
 import orjson
 
-from mesh.redaction import redacted_document
+from mesh.redaction import Hide, redacted_document
 
 # Times and identity are reported beside the difference.
 _BOOKKEEPING = frozenset({"creationTime", "modificationTime", "kri", "type", "mesh", "name"})
@@ -51,12 +51,20 @@ def of_document(document: Mapping[str, Any]) -> FieldChange:
     return FieldChange(document["op"], document["path"], document.get("before"), document.get("after"))
 
 
-def field_changes(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> list[FieldChange]:
+def field_changes(
+    before: Mapping[str, Any] | None, after: Mapping[str, Any] | None, hide: Hide = Hide.KEYS
+) -> list[FieldChange]:
     """Every field that differs, in the order of the documents; [] when they are equal.
 
     None stands for an absent resource.
+
+    Args:
+        hide: What is compared, but not shown, besides key material.
     """
-    old, new = (redacted_document(document) if document is not None else {} for document in (before, after))
+    old, new = (
+        redacted_document(document, hide | Hide.KEYS) if document is not None else {}
+        for document in (before, after)
+    )
     return [
         FieldChange(op, _path(steps), _at(old, steps, op != "add"), _at(new, steps, op != "remove"))
         for op, steps in _diff((), _fields(before), _fields(after))

@@ -15,8 +15,9 @@ Declaring a kind
    * a list is `tuple[X, ...]`: `= ()` if an empty list means the same as none, else `| None = None`;
    * bounds go into the type: `Annotated[int, Meta(ge=1, le=65535)]`, enumerations are `Literal[...]`;
    * free-form JSON is `Any`; `Duration`, `Port`, `IntOrString` are below;
-   * a field that may hold a key is `KeyMaterial`, `FreeText` or `FreeForm`, and the name of a Secret is
-     `SecretName`: these types make the API redact keys, and check references to Secrets.
+   * a field that may hold a key is `KeyMaterial`, `FreeText` or `FreeForm`, one that may hold a password or token is
+     `Credential` or `Url`, and the name of a Secret is `SecretName`: these types make the API redact keys and
+     credentials, and check references to Secrets.
 
    Structs decode in a few microseconds; only when that fails `mesh.formats.structural` walks the document
    again and reports every error in Kuma's words.
@@ -115,10 +116,14 @@ KeyMaterial = Annotated[str, Meta(extra={"redact": "all"})]
 """A key, or text that may contain one: visible only to users who may read the mesh's Secrets (mesh/redaction.py)."""
 KeyBytes = Annotated[str, Meta(extra={"redact": "all", "format": "byte"})]
 """Key material that is binary, and so is base64-encoded in JSON."""
-FreeText = Annotated[str, Meta(extra={"redact": "keys"})]
-"""Text in another format, such as Envoy configuration. Private keys in it are redacted like KeyMaterial."""
-FreeForm = Annotated[Any, Meta(extra={"redact": "keys"})]
-"""Free-form JSON. Private keys in it are redacted like KeyMaterial."""
+Credential = Annotated[str, Meta(extra={"redact": "credential"})]
+"""Text that may be a password or token, such as a header's value: visible only to users who may change the resource."""
+Url = Annotated[str, Meta(extra={"redact": "url"})]
+"""A URL or a path. Its user, password and query are redacted like a Credential."""
+FreeText = Annotated[str, Meta(extra={"redact": "free"})]
+"""Text in another format, such as Envoy configuration. It is a Credential, and private keys in it are KeyMaterial."""
+FreeForm = Annotated[Any, Meta(extra={"redact": "free"})]
+"""Free-form JSON, whose strings are FreeText."""
 SecretName = Annotated[str, Meta(extra={"refers": "Secret"})]
 """A reference to a Secret of the same mesh. Its author must be allowed to read that Secret."""
 Labels = dict[str, str]

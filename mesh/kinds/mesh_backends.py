@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Literal, Protocol
+from typing import Annotated, Any, Literal, Protocol
 
-from msgspec import field
+from msgspec import Meta, field
 
 from mesh.errors import FieldError, Invalid
 from mesh.formats import protobuf_json, regexes, urls
 from mesh.kinds import checks
-from mesh.kinds.base import Model, Tags, UInt32
+from mesh.kinds.base import Credential, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 
 Conf = dict[str, Any]
 """A backend's untyped settings. The structs below declare them for each backend type."""
+ConfWithUrls = Annotated[Conf, Meta(extra={"redact": "url"})]
 _EMPTY = "cannot be empty"
 _API_VERSIONS = ("httpJsonV1", "httpJson", "httpProto")
 _SAMPLING_MAX = 100.0
@@ -125,7 +126,7 @@ class TracingBackend(Model):
     name: str = ""
     sampling: float | None = None
     type: str = ""
-    conf: Conf | None = None
+    conf: ConfWithUrls | None = None
 
 
 class Tracing(Model):
@@ -150,9 +151,9 @@ class LoggingBackend(Model):
     """
 
     name: str = ""
-    format: str = ""
+    format: Credential = ""
     type: str = ""
-    conf: Conf | None = None
+    conf: ConfWithUrls | None = None
 
 
 class Logging(Model):
@@ -177,7 +178,7 @@ class MetricsBackend(Model):
 
     name: str = ""
     type: str = ""
-    conf: Conf | None = None
+    conf: ConfWithUrls | None = None
 
 
 class Metrics(Model):

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from mesh.kinds.base import Count, Labels, Model, Tags, default
+from mesh.kinds.base import Count, Credential, Labels, Model, Tags, Url, default
 
 RefKind = Literal[
     "Mesh",
@@ -94,7 +94,7 @@ class HeaderKeyValue(Model):
     """
 
     name: HeaderName
-    value: str
+    value: Credential
 
 
 class HeaderModifier(Model):
@@ -122,7 +122,7 @@ class HeaderMatch(Model, kw_only=True):
 
     type: Literal["Exact", "Present", "RegularExpression", "Absent", "Prefix"] = default("Exact")
     name: HeaderName
-    value: str | None = None
+    value: Credential | None = None
 
 
 class SpiffeIDMatch(Model):
@@ -175,7 +175,7 @@ class OpenTelemetry(Model):
         endpoint: The collector's OTLP/gRPC address, as `host:port`. Deprecated: use `backendRef`.
     """
 
-    endpoint: str = default("")
+    endpoint: Url = default("")
     backend_ref: BackendResourceRef | None = None
 
 

@@ -18,6 +18,7 @@ from cp.runtime.queries import Query, QueryError, ask_all
 from cp.runtime.settings.shared import flat, shared_settings
 from mesh.documents.codec import rfc3339
 from mesh.formats.settings import SettingsError
+from mesh.redaction import without_url_credentials
 from observe.diagnosis.runner import analyze_replica, to_check
 from raftmesh_api.cluster import GET_CHECKS, GET_MEMBER_CHECKS, ReplicaChecks
 from raftmesh_api.version import version
@@ -84,7 +85,7 @@ async def get_checks(context: Context) -> ReplicaChecks:
     """The state of this replica: settings, certificates, disk, open access, connections."""
     now_ms = time.time_ns() // 1_000_000
     diagnostics = await analyze_replica(context)
-    settings = flat(shared_settings(context.config))
+    settings = without_url_credentials(flat(shared_settings(context.config)))
     # A replica that still has a replaced secret would admit its holders. The diagnostics report an unusable file.
     with contextlib.suppress(SettingsError):
         if keys := await asyncio.to_thread(read_keys, context.config.cluster):

@@ -33,6 +33,7 @@ from mesh.features import cluster_version
 from mesh.kinds.base import Kind
 from mesh.kinds.mesh import MESH
 from mesh.records import CLUSTER_ID, LAST_BACKUP
+from mesh.redaction import without_url_credentials
 from mesh.registry import KINDS, PolicyKind
 from raftmesh_api.version import BASED_ON_KUMA, PRODUCT, version
 from raftstore.errors import OVERLOADED, StoreError
@@ -103,7 +104,7 @@ async def get_config(request: web.Request, context: Context) -> Json:
         config = context.config
         zone = {"name": context.zone}
         return {"mode": config.mode, "environment": config.environment, "multizone": {"zone": zone}}
-    settings = redact_settings(context.config)
+    settings: Json = without_url_credentials(redact_settings(context.config))
     settings["multizone"]["zone"]["name"] = context.zone
     return settings
 

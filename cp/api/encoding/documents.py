@@ -3,7 +3,7 @@
 A resource is immutable and replaced by its next version, so its JSON stays valid. A list of ten thousand
 proxies only joins cached byte strings.
 
-Key material is omitted unless the caller may read it (cp/api/requests/kinds.py: sees_keys).
+Keys and credentials are omitted unless the caller may read them (cp/api/encoding/redaction.py).
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from cp.limits import DOCUMENTS_BYTES_MAX
 from mesh.documents.codec import to_json
 from mesh.policy.inspection.telemetry_backends import KINDS as COMPUTED
 from mesh.records.values import Failure
-from mesh.redaction import may_hold_keys, redact_resource
+from mesh.redaction import HIDDEN, Hide, may_hold, redact_resource
 from mesh.resource import Resource, ResourceKey
 
-SeesKeys = Callable[[Resource], bool]
+Hidden = Callable[[Resource], Hide]
+_PLACEHOLDER = HIDDEN.encode()
 
 
-def _nobody(resource: Resource) -> bool:
-    return False
+def _everything(resource: Resource) -> Hide:
+    return Hide.ALL
 
 
 def with_failure(text: bytes, failure: Failure | None) -> bytes:
@@ -44,19 +45,18 @@ class Documents:
     """One worker's cache of JSON-encoded resources. Beyond its size limit, the oldest entries are evicted."""
 
     def __init__(self, bytes_max: int = DOCUMENTS_BYTES_MAX) -> None:
-        # By identity, with and without keys. The entry references its resource, so its id cannot be reused.
-        self._known: dict[tuple[int, bool], tuple[Resource, bytes]] = {}
+        # By identity, and by what is redacted. The entry references its resource, so its id cannot be reused.
+        self._known: dict[tuple[int, Hide], tuple[Resource, bytes]] = {}
         self._bytes = 0
         self._bytes_max = bytes_max
 
-    def of(self, resource: Resource, *, with_keys: bool = False) -> bytes:
-        """Return a resource's JSON, from the cache if possible. Key material is redacted by default."""
-        with_keys = with_keys or not may_hold_keys(resource.kind)
-        key = id(resource), with_keys
+    def of(self, resource: Resource, hide: Hide = Hide.ALL) -> bytes:
+        """Return a resource's JSON, from the cache if possible. Keys and credentials are redacted by default."""
+        key = id(resource), hide
         known = self._known.get(key)
         if known is not None:
             return known[1]
-        text = to_json(resource if with_keys else redact_resource(resource))
+        text = to_json(redact_resource(resource, hide))
         if (
             len(text) > self._bytes_max or resource.kind in COMPUTED
         ):  # a computed status makes a new object each time
@@ -68,12 +68,18 @@ class Documents:
             self._bytes -= len(self._known.pop(oldest)[1])
         return text
 
+    def shown(self, resource: Resource, hidden: Hidden) -> bytes:
+        """Return a resource's JSON for one user, whose rights are only examined if it has something to hide."""
+        redacted = self.of(resource)
+        has_secrets = may_hold(resource.kind, Hide.ALL) and _PLACEHOLDER in redacted
+        return self.of(resource, hidden(resource)) if has_secrets else redacted
+
     def page(
         self,
         total: int,
         resources: Iterable[Resource],
         following: str | None,
-        sees_keys: SeesKeys = _nobody,
+        hidden: Hidden = _everything,
         failures: Mapping[ResourceKey, Failure] | None = None,
     ) -> web.Response:
         """Return one page of a resource list, in the format of Kuma's API.
@@ -83,7 +89,7 @@ class Documents:
         """
         texts = []
         for resource in resources:
-            text = self.of(resource, with_keys=sees_keys(resource))
+            text = self.shown(resource, hidden)
             texts.append(with_failure(text, failures.get(resource.key)) if failures else text)
         items = b",".join(texts)
         body = b'{"total":%d,"items":[%b],"next":%b}' % (total, items, orjson.dumps(following))

@@ -7,17 +7,20 @@ from typing import Any
 from mesh.documents.codec import decode_value, rfc3339, to_document
 from mesh.documents.field_diff import field_changes
 from mesh.errors import BadRequest
-from mesh.redaction import redacted_document
-from mesh.resource import ResourceKey
+from mesh.redaction import Hide, redacted_document
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Event, Op
 
 
-def event_body(event: Event, *, with_resource: bool = True, before: View | None = None) -> dict[str, Any]:
+def event_body(
+    event: Event, *, with_resource: bool = True, before: View | None = None, hide: Hide = Hide.ALL
+) -> dict[str, Any]:
     """Return the JSON of one event. `resource` is None after a delete; key material is redacted.
 
     Args:
         before: The view before the event. If it is given, `changes` lists the changed fields.
+        hide: What is redacted besides key material.
     """
     body: dict[str, Any] = {
         "index": event.index,
@@ -33,24 +36,25 @@ def event_body(event: Event, *, with_resource: bool = True, before: View | None 
         "requestId": event.request_id.rpartition("#")[0] or event.request_id,
         "via": event.via,
     }
-    document = _document(event) if with_resource else None
+    resource = resource_of(event) if with_resource else None
+    document = to_document(resource) if resource is not None else None
     if before is not None:
         previous = before.get(*event.key)
-        changes = field_changes(to_document(previous) if previous else None, document)
+        changes = field_changes(to_document(previous) if previous else None, document, hide)
         body["changes"] = [change.document() for change in changes]
     if with_resource:
-        # Redacted for everybody: events are stored and forwarded, and those with the right can read the resource.
-        body["resource"] = redacted_document(document) if document is not None else None
+        # Nobody gets keys: events are stored and forwarded, and those with the right can read the resource.
+        body["resource"] = redacted_document(document, hide | Hide.KEYS) if document is not None else None
     return body
 
 
-def _document(event: Event) -> dict[str, Any] | None:
+def resource_of(event: Event) -> Resource | None:
+    """Return the resource that an event wrote; None for a deletion, or if it cannot be decoded."""
     if event.op is Op.DELETE or event.value is None:
         return None
     try:
-        resource = decode_value(
+        return decode_value(
             ResourceKey(*event.key), event.value, event.index, event.created_ms, event.time_ms
         )
     except BadRequest:
         return None
-    return to_document(resource)

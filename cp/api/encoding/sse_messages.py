@@ -5,36 +5,49 @@ A thousand watchers of one kind receive the same events, so each costs only the 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import orjson
 
 from cp.api.encoding.events import event_body
 from cp.limits import WATCH_MESSAGES_BYTES_MAX
+from mesh.redaction import Hide
 from mesh.view import View
-from raftstore.types import Commit
+from raftstore.types import Commit, Event
 
 
 class Messages:
     """One worker's cache of recently encoded server-sent events."""
 
     def __init__(self, bytes_max: int = WATCH_MESSAGES_BYTES_MAX) -> None:
-        self._made: dict[tuple[int, tuple[int, ...], bool], bytes] = {}
+        self._made: dict[tuple[int, tuple[int, ...], bool, tuple[Hide, ...]], bytes] = {}
         self._bytes = 0
         self._bytes_max = bytes_max
 
-    def of_commit(self, commit: Commit, positions: tuple[int, ...], before: View | None) -> bytes:
+    def of_commit(
+        self,
+        commit: Commit,
+        positions: tuple[int, ...],
+        before: View | None,
+        hidden: Callable[[Event, View | None], Hide] = lambda event, before: Hide.ALL,
+    ) -> bytes:
         """Return the server-sent event for a commit.
 
         Args:
             positions: The positions of the commit's events to include.
             before: The view before the commit. If it is given, the changed fields are included.
+            hidden: Returns what is redacted from an event.
         """
-        key = (commit.index, positions, before is not None)
+        hides = tuple(hidden(commit.events[position], before) for position in positions)
+        key = (commit.index, positions, before is not None, hides)
         known = self._made.get(key)
         if known is not None:
             return known
-        events = [event_body(commit.events[position], before=before) for position in positions]
+        events = [
+            event_body(commit.events[position], before=before, hide=hide)
+            for position, hide in zip(positions, hides, strict=True)
+        ]
         encoded = message("commit", commit.index, {"index": commit.index, "events": events})
         self._made[key] = encoded
         self._bytes += len(encoded)

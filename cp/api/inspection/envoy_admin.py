@@ -11,11 +11,13 @@ import asyncio
 import contextlib
 from dataclasses import dataclass
 
+import orjson
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.requests.redaction import Scrub, envoy_redaction_for
 from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
@@ -30,7 +32,7 @@ from mesh.view import View
 from raftmesh_api.problems import Diagnostics
 
 CHUNK_BYTES = 1 << 16
-DIAGNOSED_BYTES_MAX = 64 << 20  # the statistics of some 4,000 clusters
+READ_BYTES_MAX = 64 << 20  # the statistics of some 4,000 clusters
 _TYPES = ("application/json", "text/plain")
 
 
@@ -64,7 +66,7 @@ _PROXY_PATHS = {
     "/zoneingresses/{name}": "ZoneIngress",
     "/zoneegresses/{name}": "ZoneEgress",
 }
-_UNCHANGED = {"200": {"description": "Envoy's response, unchanged"}}
+_FROM_ENVOY = {"200": {"description": "Envoy's response, without credentials"}}
 
 
 @route(
@@ -72,7 +74,7 @@ _UNCHANGED = {"200": {"description": "Envoy's response, unchanged"}}
     right=Right.VIEW_CONFIG_DUMP,
     scope=Scope.MESH,
     tag="inspection",
-    responses=_UNCHANGED,
+    responses=_FROM_ENVOY,
     parameters=(*READ, query("include_eds", FLAG, "include endpoints")),
 )
 async def get_config_dump(request: web.Request, context: Context) -> web.StreamResponse:
@@ -85,7 +87,7 @@ async def get_config_dump(request: web.Request, context: Context) -> web.StreamR
     right=Right.VIEW_STATS,
     scope=Scope.MESH,
     tag="inspection",
-    responses=_UNCHANGED,
+    responses=_FROM_ENVOY,
     parameters=(
         *READ,
         query("format", one_of("text", "json", "prometheus"), "(default: text)"),
@@ -102,7 +104,7 @@ async def get_stats(request: web.Request, context: Context) -> web.StreamRespons
     right=Right.VIEW_CLUSTERS,
     scope=Scope.MESH,
     tag="inspection",
-    responses=_UNCHANGED,
+    responses=_FROM_ENVOY,
     parameters=(*READ, query("format", one_of("text", "json"), "(default: text)")),
 )
 async def get_clusters(request: web.Request, context: Context) -> web.StreamResponse:
@@ -145,7 +147,7 @@ async def _read(
     context: Context, view: View, proxy: Resource, aspect_name: str, options: dict[str, str]
 ) -> str:
     """Return a complete Envoy admin response; on Global, through the proxy's zone. Raises Problem."""
-    title = "Could not diagnose the proxy"
+    title = "Could not inspect the proxy"
     if context.config.mode == "global":
         body = await inspect(context.config, context.store, view, proxy, aspect_name, options)
     else:
@@ -153,10 +155,10 @@ async def _read(
         async with admin.get(view, target_of(view, proxy), path, options) as upstream:
             if upstream.status != 200:
                 raise Problem(502, title, f"its Envoy responds with status {upstream.status}")
-            body = await read_at_most(upstream, DIAGNOSED_BYTES_MAX + 1)
-    if len(body) > DIAGNOSED_BYTES_MAX:
+            body = await read_at_most(upstream, READ_BYTES_MAX + 1)
+    if len(body) > READ_BYTES_MAX:
         raise Problem(
-            502, title, f"its {aspect_name} exceed {DIAGNOSED_BYTES_MAX} bytes; limit its reachableBackends"
+            502, title, f"its {aspect_name} exceed {READ_BYTES_MAX} bytes; limit its reachableBackends"
         )
     return body.decode(errors="replace")
 
@@ -188,12 +190,13 @@ async def _forward(request: web.Request, context: Context, aspect_name: str) -> 
     aspect = ASPECTS[aspect_name]
     view, proxy = await _find_proxy(request, context, aspect)
     query = _query(request, aspect)
+    if context.config.mode == "global" and query.get("format") == "prometheus":
+        raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")
+    if redact := await envoy_redaction_for(request, context):
+        text = await _read(context, view, proxy, aspect_name, query)
+        return _whole_response(await asyncio.to_thread(_redacted, text, redact))
     if context.config.mode == "global":
-        if query.get("format") == "prometheus":
-            raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")
-        return _relayed_response(
-            await inspect(context.config, context.store, view, proxy, aspect_name, query)
-        )
+        return _whole_response(await inspect(context.config, context.store, view, proxy, aspect_name, query))
     target = target_of(view, proxy)
     async with context.services.get_or_create(EnvoyAdmin).get(view, target, aspect.path, query) as upstream:
         response = web.StreamResponse(status=upstream.status, headers={"X-Content-Type-Options": "nosniff"})
@@ -211,8 +214,16 @@ async def _forward(request: web.Request, context: Context, aspect_name: str) -> 
         return response
 
 
-def _relayed_response(found: bytes) -> web.Response:
-    """Return the HTTP response for Envoy admin output from a zone, with credentials redacted."""
+def _redacted(text: str, redact: Scrub) -> bytes:
+    """Return Envoy admin output without the credentials of policies."""
+    try:
+        return orjson.dumps(redact(orjson.loads(text)), option=orjson.OPT_INDENT_2)
+    except orjson.JSONDecodeError:
+        return "".join(redact(text.splitlines(keepends=True))).encode()
+
+
+def _whole_response(found: bytes) -> web.Response:
+    """Return the HTTP response for Envoy admin output that is not streamed, with credentials redacted."""
     hiding = CredentialFilter()
     body = hiding.feed(found) + hiding.end()
     content_type = "application/json" if body.startswith(b"{") else "text/plain"

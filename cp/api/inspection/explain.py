@@ -24,6 +24,7 @@ from cp.api.encoding.events import event_body
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.requests.redaction import Scrub, envoy_redaction_for
 from cp.api.requests.scope import in_scope
 from cp.api.routing import Json, JsonReply, route
 from cp.api.schemas import READ, SHADOW, TEXT, one_of, query
@@ -72,6 +73,7 @@ class _ExplainRequest:
     shadow: bool
     past: Sequence[Undone]
     commits: Mapping[int, Commit]
+    redact: Scrub | None
 
 
 @route(
@@ -104,7 +106,7 @@ async def explain_proxy(
             "a proxy is configured by its zone's control plane; send the request there",
         )
     view = effective(await view_for(request, context))
-    question = _question(request, context, view)
+    question = _question(request, context, view, await envoy_redaction_for(request, context))
     async with context.services.get_or_create(Queue).next():
         body = await asyncio.to_thread(_build_response, question)
     # A commit may span meshes, and a policy in the wrong mesh is listed as passed over.
@@ -142,7 +144,7 @@ class Queue:
 # --- the question -------------------------------------------------------------------------------------
 
 
-def _question(request: web.Request, context: Context, view: View) -> _ExplainRequest:
+def _question(request: web.Request, context: Context, view: View, redact: Scrub | None) -> _ExplainRequest:
     mesh, name = request.match_info["mesh"], request.match_info["name"]
     if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
@@ -176,6 +178,7 @@ def _question(request: web.Request, context: Context, view: View) -> _ExplainReq
         shadow,
         past,
         {entry.commit.index: entry.commit for entry in context.live.history.newest_first()},
+        redact,
     )
 
 
@@ -233,13 +236,15 @@ def _overview(question: _ExplainRequest) -> Json:
     names: dict[str, list[str]] = {}
     for type_url, name in sorted(item_names(Engine(view), question.plan)):
         names.setdefault(type_url, []).append(name)
-    return {"resources": names, "from": applied, "passedOver": list(map(_passed, decided.passed))}
+    # A patch names the resources that it adds.
+    shown = question.redact(names) if question.redact else names
+    return {"resources": shown, "from": applied, "passedOver": list(map(_passed, decided.passed))}
 
 
 def _explained(question: _ExplainRequest) -> Json:
     view, name = question.view, question.name
     type_url = question.type_url or _likely_type(question)
-    probe = Probe(view, question.plan, type_url, name, question.path)
+    probe = Probe(view, question.plan, type_url, name, question.path, question.redact)
     if not probe.exists:
         raise not_found(f"The proxy has no resource {name[:200]!r} of type {type_url.rpartition('.')[2]}")
     proxy = proxy_of(view, item_of(question.dataplane))
@@ -260,7 +265,8 @@ def _likely_type(question: _ExplainRequest) -> str:
         raise not_found(f"The proxy has no resource {question.name[:200]!r}{hint}")
     ordered = [url for url in TYPES.values() if url in having] or sorted(having)
     for type_url in ordered if question.path and len(ordered) > 1 else ():
-        if Probe(question.view, question.plan, type_url, question.name, question.path).value is not ABSENT:
+        probe = Probe(question.view, question.plan, type_url, question.name, question.path, question.redact)
+        if probe.value is not ABSENT:
             return type_url
     return ordered[0]
 

@@ -8,6 +8,7 @@ are addressed by KRI.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -17,6 +18,7 @@ from cp.api.context import Context
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import expect_kind
+from cp.api.requests.redaction import redaction_of
 from cp.api.resources.lists import filters_of, paginate, resource_position
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
@@ -321,9 +323,17 @@ def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]
     return json_response({"items": items, "total": len(matching)} | more)
 
 
+async def _redacted_view(request: web.Request, context: Context) -> View:
+    """The view of the request, without the credentials in policies that its user may not see."""
+    view = await view_for(request, context)
+    return await asyncio.to_thread(
+        redaction_of(request, context).of_policies, view, request.match_info["mesh"]
+    )
+
+
 async def _view(request: web.Request, context: Context) -> View:
     """The view of the request. Raises Problem if the mesh of the path does not exist in it."""
-    view = await view_for(request, context)
+    view = await _redacted_view(request, context)
     if view.get("Mesh", "", request.match_info["mesh"]) is None:
         raise not_found("Failed to retrieve Mesh")
     return view
@@ -331,7 +341,7 @@ async def _view(request: web.Request, context: Context) -> View:
 
 async def _exclusive(request: web.Request, context: Context, endpoint: str) -> tuple[View, Resource]:
     """The Dataplane of the path. Raises Problem unless its mesh has the MeshServices mode Exclusive."""
-    view = await view_for(request, context)
+    view = await _redacted_view(request, context)
     mesh = MESH.get(view, "", request.match_info["mesh"])
     if mesh is None:
         raise not_found("Failed to build MeshContext")

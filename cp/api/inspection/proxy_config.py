@@ -7,12 +7,15 @@ policies in shadow mode, and `?include=diff` shows what they would change.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.requests.redaction import Scrub, envoy_redaction_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, READ, SHADOW, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
@@ -56,19 +59,18 @@ async def get_proxy_config(request: web.Request, context: Context, mesh: str, na
     shadow, includes = shadow_of(request), _includes(request)
     view = effective(await view_for(request, context))
     node = _node(view, context, mesh, name)
+    redact = await envoy_redaction_for(request, context) or (lambda config: config)
+    derive = partial(derive_config, view, node, context.config)
     # In a thread: deriving a proxy of a large mesh must not block the event loop.
-    document = await asyncio.to_thread(_document, view, node, context.config, shadow, "diff" in includes)
+    document = await asyncio.to_thread(_document, derive, redact, shadow, "diff" in includes)
     return json_response(document, indented=True)
 
 
-def _document(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:
-    derived = derive_config(view, node, config, shadow=shadow)
+def _document(derive: Callable[..., Json], redact: Scrub, shadow: bool, with_diff: bool) -> Json:
+    derived = redact(derive(shadow=shadow))
     if not with_diff:
         return {"xds": derived}
-    return {
-        "diff": diff(derive_config(view, node, config, shadow=False), derived, tested=True),
-        "xds": derived,
-    }
+    return {"diff": diff(redact(derive(shadow=False)), derived, tested=True), "xds": derived}
 
 
 def shadow_of(request: web.Request) -> bool:

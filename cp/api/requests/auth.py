@@ -26,7 +26,7 @@ from cp.auth.rights import Right
 from cp.auth.token_claims import InvalidToken
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import read_revocations, time_for, unverified_claims
-from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
+from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User, own_meshes
 from cp.http_errors import Problem
 from mesh.records.guards import Author
 
@@ -56,6 +56,24 @@ class Authorizer:
         self._context.access.authorize_path(user, right)
 
 
+def admit_to_discovery(request: web.Request, context: Context) -> frozenset[str] | None:
+    """Authorize a request to Prometheus's discovery, and return the meshes that it may list; None for all.
+
+    Raises:
+        Problem: The request has no user (401), or one who may not list proxies (403).
+    """
+    request.pop(USER, None)  # a long poll is authorized again before its response
+    user = user_of(request, context)
+    if user is ANONYMOUS and not context.config.api_server.authn.open_to_network:
+        detail = (
+            "the request needs a token; give Prometheus that of `raftmesh generate user-token --role prometheus` "
+            "in `authorization.credentials_file`"
+        )
+        raise Problem(401, "Authentication required", detail, headers={"WWW-Authenticate": "Bearer"})
+    context.access.authorize_discovery(user)
+    return own_meshes(user)
+
+
 def depends_on_view(request: web.Request, context: Context) -> bool:
     """Return whether keys or roles in the log decide about a request's access, so that a newer view might grant it."""
     if (token := token_of(request)) is not None:
@@ -78,6 +96,8 @@ def user_of(request: web.Request, context: Context) -> User:
     known = request.get(USER)
     if known is None:
         known = _authenticate(request, context)
+        if known is not ANONYMOUS:
+            known = context.access.with_role_meshes(known)
         request[USER] = known
     return known
 

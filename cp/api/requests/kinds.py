@@ -7,15 +7,12 @@ import difflib
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.encoding.documents import SeesKeys
-from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import requester_of
 from cp.http_errors import Problem
 from cp.write.checks import Allowed
 from mesh.kinds.removed import removed_kind
-from mesh.redaction import may_hold_keys, redact_resource
 from mesh.registry import KINDS, Kind, kind_by_path
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import ResourceKey
 
 
 def expect_kind(plural: str, scope: str, path: str) -> Kind:
@@ -50,28 +47,3 @@ def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey
 def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
     """Return whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
     return requester_of(request, context).may_see_proxies(mesh)
-
-
-def sees_keys(request: web.Request, context: Context) -> SeesKeys:
-    """The function that decides whether key material in a readable resource is shown to this request's user: only if
-    they may read the Secrets of its mesh, too. For a Secret itself, the right to read it suffices.
-
-    Each key that it discloses is written to the audit log.
-    """
-    known: dict[str, bool] = {}
-
-    def decide(resource: Resource) -> bool:
-        if KINDS[resource.kind].admin_only or not may_hold_keys(resource.kind):
-            return True
-        mesh = resource.name if resource.kind == "Mesh" else resource.mesh
-        if mesh not in known:
-            known[mesh] = may_see(request, context, KINDS["Secret"], ResourceKey("Secret", mesh, ""))
-        return known[mesh]
-
-    def decide_and_audit(resource: Resource) -> bool:
-        is_shown = decide(resource)
-        if is_shown and (KINDS[resource.kind].admin_only or redact_resource(resource) is not resource):
-            audit_request(request, "secret-read", type=resource.kind, mesh=resource.mesh, name=resource.name)
-        return is_shown
-
-    return decide_and_audit

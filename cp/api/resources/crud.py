@@ -15,7 +15,8 @@ from cp.api.encoding.documents import with_failure
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
-from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
+from cp.api.requests.kinds import allowed_for, expect_kind
+from cp.api.requests.redaction import hidden_from
 from cp.api.requests.scope import in_scope
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.resources.writing import CHECK, GUARDING, parse_write
@@ -255,11 +256,12 @@ def _resource_response(
     if failure is None and request.headers.get("If-None-Match", "").removeprefix("W/") == etag:
         return web.Response(status=304, headers={"ETag": etag})
     form = request.query.get("format", "universal")
-    with_keys = sees_keys(request, context)(resource)
+    hidden = hidden_from(request, context)
     if form in ("k8s", "kubernetes"):
-        manifest = to_kubernetes(resource if with_keys else redact_resource(resource))
-        return json_response(manifest, 200, {"ETag": etag}, with_keys=with_keys)
+        hide = hidden(resource)
+        manifest = to_kubernetes(redact_resource(resource, hide))
+        return json_response(manifest, 200, {"ETag": etag}, with_keys=not hide)
     if form != "universal":
         raise bad_parameter("format", f"{form!r} is not allowed; allowed: universal, kubernetes, k8s")
-    body = with_failure(context.documents.of(resource, with_keys=with_keys), failure)
+    body = with_failure(context.documents.shown(resource, hidden), failure)
     return web.Response(body=body, content_type="application/json", headers={"ETag": etag})

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cp.api.context import Context
+from cp.api.encoding.redaction import Redaction
 from cp.api.resources.losses import losses
 from cp.auth.requester import Requester
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
@@ -23,6 +24,7 @@ from cp.write.writer import run_check
 from mesh.documents.codec import to_document
 from mesh.documents.field_diff import field_changes
 from mesh.records import IDENTITY_ARRIVALS
+from mesh.redaction import Hide
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -58,7 +60,15 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
     body: Json = {
         "dryRun": True,
         "index": view.index,
-        "results": list(_results(requester, view, review.results, changes_of(write_plan))),
+        "results": list(
+            _results(
+                requester,
+                Redaction(requester, context.config, context.live),
+                view,
+                review.results,
+                changes_of(write_plan),
+            )
+        ),
     }
     if lost := list(losses(requester, write_plan)):
         body["losses"] = lost
@@ -82,14 +92,17 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
 
 
 def _results(
-    requester: Requester, view: View, results: list[Result], changes: list[Change]
+    requester: Requester, redaction: Redaction, view: View, results: list[Result], changes: list[Change]
 ) -> Iterable[Json]:
     """Yield the dry-run result of each operation, then of implied writes (default policies, cascading deletes)."""
     after = dict(changes)
     asked = dict.fromkeys(result.key for result in results)
     warned = {result.key: result.warnings for result in results}
     for key in dict.fromkeys([*asked, *(key for key in after if not IDENTITY_ARRIVALS.matches(key))]):
-        item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
+        old, new = view.get(*key), after[key]
+        item = _result(
+            key, old, new, warned.get(key, ()), hide=redaction.of_change(old, new), implied=key not in asked
+        )
         if requester.may_see(KINDS[key.kind], key):
             yield item
         elif key in asked:  # the right to write without that to read: the outcome, without the content
@@ -97,10 +110,16 @@ def _results(
 
 
 def _result(
-    key: ResourceKey, old: Resource | None, new: Resource | None, warnings: tuple[str, ...], *, implied: bool
+    key: ResourceKey,
+    old: Resource | None,
+    new: Resource | None,
+    warnings: tuple[str, ...],
+    *,
+    hide: Hide,
+    implied: bool,
 ) -> Json:
     before = to_document(old) if old else None
-    changes = field_changes(before, to_document(new) if new else None)
+    changes = field_changes(before, to_document(new) if new else None, hide)
     kept = "updated" if changes else "unchanged"
     body: Json = {
         "type": key.kind,

@@ -21,6 +21,7 @@ from cp.api.encoding.events import event_body
 from cp.api.requests.auth import user_of, while_authenticated
 from cp.api.requests.consistency import INDEX, moment, view_for
 from cp.api.requests.kinds import may_see
+from cp.api.requests.redaction import redaction_of, without_quoted_credentials
 from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.resources.lists import next_page, page_of
 from cp.api.resources.watch import wants_watch, watch
@@ -170,11 +171,11 @@ async def _export(request: web.Request, context: Context, with_changes: bool) ->
             if wanted(event):
                 lines += orjson.dumps(_body(request, context, event, before, with_changes)) + b"\n"
         if len(lines) > HISTORY_CHUNK:
-            await response.write(bytes(lines))
+            await response.write(await without_quoted_credentials(request, context, bytes(lines)))
             lines.clear()
             await asyncio.sleep(0)
         first = next(entries, None)
-    await response.write_eof(bytes(lines))
+    await response.write_eof(await without_quoted_credentials(request, context, bytes(lines)))
     return response
 
 
@@ -182,7 +183,9 @@ def _body(
     request: web.Request, context: Context, event: Event, before: View, with_changes: bool
 ) -> dict[str, Any]:
     shown = _visible(request, context, ResourceKey(*event.key))
-    return event_body(event, with_resource=shown, before=before if shown and with_changes else None)
+    compared = before if shown and with_changes else None
+    hide = redaction_of(request, context).of_event(event, compared)
+    return event_body(event, with_resource=shown, before=compared, hide=hide)
 
 
 def with_changes_of(request: web.Request) -> bool:

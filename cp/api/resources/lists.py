@@ -10,8 +10,9 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import INDEX, view_for
-from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
+from cp.api.requests.kinds import allowed_for, expect_kind
 from cp.api.requests.public_url import public_origin
+from cp.api.requests.redaction import hidden_from
 from cp.api.requests.scope import is_scoped, within_scope
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
@@ -87,7 +88,7 @@ def _page(
     items, following = paginate(request, context, resources, resource_position)
     shown = [with_status(resource, view) for resource in items]
     return context.documents.page(
-        len(resources), shown, following, sees_keys(request, context), failures(view)
+        len(resources), shown, following, hidden_from(request, context), failures(view)
     )
 
 

@@ -15,7 +15,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
-from cp.api.requests.kinds import sees_keys
+from cp.api.requests.redaction import hidden_from
 from cp.api.resources.restoration import (
     WAY_BACK,
     Selection,
@@ -78,12 +78,12 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
     if len(keys) > TRANSACTION_DOCUMENTS_MAX:
         reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
         raise Problem(400, TITLE, f"{reason}; select fewer")
-    with_keys = sees_keys(request, context)
+    hidden = hidden_from(request, context)
     operations = []
     for key in keys:
         requester.allowed(KINDS[key.kind], key)
         old = then.get(*key)
-        shown = old if old is None or with_keys(old) else redact_resource(old)
+        shown = old and redact_resource(old, hidden(old))
         operations.append(_operation(key, shown, now.get(*key)))
     later = context.live.history.between(then.index, now.index)
     reviewer = context.services.get(Reviewer)

@@ -11,8 +11,10 @@ import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.encoding.redaction import Redaction
 from cp.api.requests.auth import author_of, requester_of, user_of
 from cp.api.requests.consistency import INDEX, synced_view, view_at, view_for
+from cp.api.requests.redaction import redaction_of
 from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.crud import origin_of
 from cp.api.routing import read_body, route
@@ -158,8 +160,9 @@ async def skip_rollout_proxies(
 async def get_identity_status(request: web.Request, context: Context, mesh: str) -> api.IdentityStatus:
     """Show the certificate issuers of a mesh, the proxies without identity, and an unfinished rollout."""
     state = _state_of(context, await view_for(request, context), mesh)
+    hide = redaction_of(request, context).of_change(state.resource)
     return await asyncio.to_thread(
-        describe_identities, state, context.live.clock.now(), partial(mesh_in_scope, request)
+        describe_identities, state, context.live.clock.now(), partial(mesh_in_scope, request), hide
     )
 
 
@@ -281,6 +284,7 @@ async def _describe_written(
 async def _describe(
     context: Context, requester: Requester, state: MeshState, run: RolloutRun
 ) -> api.RolloutStatus:
+    hide = Redaction(requester, context.config, context.live).of_change(state.resource)
     return await asyncio.to_thread(
-        describe_run, state, run, context.live.clock.now(), requester.mesh_in_scope
+        describe_run, state, run, context.live.clock.now(), requester.mesh_in_scope, hide
     )

@@ -23,9 +23,11 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.documents import Documents
+from cp.api.encoding.redaction import Redaction
 from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment, require_current
+from cp.api.requests.redaction import redaction_of, without_quoted_credentials
 from cp.api.requests.scope import in_scope
 from cp.http_errors import Problem, bad_parameter
 from cp.limits import WATCH_CHUNK
@@ -49,6 +51,7 @@ class _Watch(NamedTuple):
         kind, mesh: The scope of the initial snapshot. Without a kind, none is sent.
         matches: Filters events.
         with_changes: Whether to include the changed fields.
+        redaction: What the user may not see.
     """
 
     wanted: Wanted
@@ -56,6 +59,7 @@ class _Watch(NamedTuple):
     mesh: str | None
     matches: Matches
     with_changes: bool
+    redaction: Redaction
 
     def positions(self, commit: Commit) -> tuple[int, ...]:
         """Return the positions of the matching events in a commit."""
@@ -93,7 +97,14 @@ async def watch(
     """Stream changes as server-sent events until the client disconnects or the worker stops. Options: see _Watch."""
     require_current(context)
     live = context.live
-    asked = _Watch(lambda key: wanted(key) and in_scope(request, key), kind, mesh, matches, with_changes)
+    asked = _Watch(
+        lambda key: wanted(key) and in_scope(request, key),
+        kind,
+        mesh,
+        matches,
+        with_changes,
+        redaction_of(request, context),
+    )
     since = _since(request, live)
     if since is None and kind is None:
         since = live.index
@@ -115,7 +126,7 @@ async def watch(
         with contextlib.suppress(Problem):  # the client reconnects, and gets the reason then
             async with while_authenticated(request, context):
                 async for chunk in _messages(context, asked, since):
-                    await response.write(chunk)
+                    await response.write(await without_quoted_credentials(request, context, chunk))
     return response
 
 
@@ -130,7 +141,7 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
     if since is None and asked.kind is not None:
         view = live.view
         since = view.index
-        for chunk in _snapshot(context.documents, view, asked.wanted, asked.kind, asked.mesh):
+        for chunk in _snapshot(context.documents, view, asked, asked.kind):
             yield chunk
     sent = live.index if since is None else since
     commits, now = live.commits(sent), asyncio.get_running_loop().time
@@ -153,19 +164,22 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
             sent = item.index
             if isinstance(item, Commit) and (positions := asked.positions(item)):
                 before = live.history.at(item.index - 1) if asked.with_changes else None
-                yield context.messages.of_commit(item, positions, before)
+                yield context.messages.of_commit(item, positions, before, asked.redaction.of_event)
                 bookmark_at = now() + WATCH_BOOKMARK_S
     except Compacted as error:
         yield message("compacted", sent, {"asked": error.asked, "firstIndex": error.first_index})
 
 
-def _snapshot(
-    documents: Documents, view: View, wanted: Wanted, kind: str, mesh: str | None
-) -> Iterator[bytes]:
+def _snapshot(documents: Documents, view: View, asked: _Watch, kind: str) -> Iterator[bytes]:
     """Yield a watch's initial snapshot in messages of limited size, each encoded after the previous one was sent."""
-    resources = [resource for resource in view.list(kind, mesh) if wanted(resource.key)]
+    resources = [resource for resource in view.list(kind, asked.mesh) if asked.wanted(resource.key)]
     for start in range(0, len(resources) or 1, WATCH_CHUNK):
-        items = b",".join([documents.of(resource) for resource in resources[start : start + WATCH_CHUNK]])
+        items = b",".join(
+            [
+                documents.shown(resource, asked.redaction.of_change)
+                for resource in resources[start : start + WATCH_CHUNK]
+            ]
+        )
         last = b"true" if start + WATCH_CHUNK >= len(resources) else b"false"
         body = b'{"index":%d,"items":[%b],"last":%b}' % (view.index, items, last)
         yield encode_message("snapshot", view.index, body)

@@ -18,6 +18,7 @@ from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
+from cp.api.requests.redaction import redaction_of
 from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
@@ -137,7 +138,8 @@ def _commit(request: web.Request, context: Context, events: Sequence[Event], bef
     bodies = []
     for event in events[:COMMIT_EVENTS_MAX]:
         shown = _may_see(request, context, ResourceKey(*event.key))
-        bodies.append(event_body(event, with_resource=shown, before=before if shown else None))
+        hide = redaction_of(request, context).of_event(event, before)
+        bodies.append(event_body(event, with_resource=shown, before=before if shown else None, hide=hide))
     results = [
         {name: body[name] for name in ("type", "mesh", "name")}
         | {"outcome": _outcome(bool(body["previousVersion"]), body["op"] == "put")}
@@ -185,10 +187,10 @@ async def get_history_diff(request: web.Request, context: Context) -> JsonReply[
     keys = await asyncio.to_thread(_differing, entries, wanted, before, after)
     results = []
     for key in keys[:DIFF_RESOURCES_MAX]:
-        old, new = (
-            to_document(version) if version else None for version in (before.get(*key), after.get(*key))
-        )
-        changes = field_changes(old, new) if _may_see(request, context, key) else []
+        versions = before.get(*key), after.get(*key)
+        old, new = (to_document(version) if version else None for version in versions)
+        hide = redaction_of(request, context).of_change(*versions)
+        changes = field_changes(old, new, hide) if _may_see(request, context, key) else []
         named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
         outcome = _outcome(old is not None, new is not None)
         results.append(named | {"outcome": outcome, "changes": [change.document() for change in changes]})

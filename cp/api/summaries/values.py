@@ -11,6 +11,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.requests.redaction import redaction_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
@@ -46,6 +47,7 @@ async def get_values(request: web.Request, context: Context, mesh: str, name: st
     if dataplane is None:
         raise not_found("Could not retrieve Dataplane")
     callee = _callee(request, view)
+    view = await asyncio.to_thread(redaction_of(request, context).of_policies, view, mesh)
     try:
         return {"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)}
     except TooManySubsets as error:

@@ -7588,8 +7588,7 @@ spec:
                               type: string
                               nullable: true
                             insecureInline:
-                              description: Text that is stored in the policy itself, where every reader of the policy can
-                                see it.
+                              description: Text that is stored in the policy itself.
                               type: object
                               x-kubernetes-preserve-unknown-fields: true
                               properties:
@@ -7644,7 +7643,7 @@ spec:
                         type: string
                         nullable: true
                       insecureInline:
-                        description: Text that is stored in the policy itself, where every reader of the policy can see it.
+                        description: Text that is stored in the policy itself.
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
                         properties:

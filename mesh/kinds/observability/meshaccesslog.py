@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Model, PolicyKind, default
+from mesh.kinds.base import Credential, Model, PolicyKind, Url, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import (
     BackendResourceRef,
@@ -36,7 +36,7 @@ class JsonValue(Model):
     """
 
     key: str
-    value: str
+    value: Credential
 
 
 class Format(Model):
@@ -51,7 +51,7 @@ class Format(Model):
     """
 
     type: Literal["Plain", "Json"]
-    plain: str | None = None
+    plain: Credential | None = None
     json: tuple[JsonValue, ...] | None = None
     omit_empty_values: bool = default(False)
 
@@ -87,7 +87,7 @@ class Attribute(Model):
     """
 
     key: Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9]|[._][a-z0-9])*$")]
-    value: str
+    value: Credential
 
 
 class OpenTelemetryBackend(Model):
@@ -100,8 +100,8 @@ class OpenTelemetryBackend(Model):
     """
 
     attributes: tuple[Attribute, ...] | None = None
-    body: Any = None
-    endpoint: str = default("")
+    body: Annotated[Any, Meta(extra={"redact": "credential"})] = None
+    endpoint: Url = default("")
     backend_ref: BackendResourceRef | None = None
 
 

@@ -10,7 +10,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.formats import regexes
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Duration, Int32, Model, PolicyKind, default
+from mesh.kinds.base import Duration, Int32, Model, PolicyKind, Url, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import (
     BackendResourceRef,
@@ -81,7 +81,7 @@ class Application(Model, kw_only=True):
     """
 
     name: str | None = None
-    path: str = default("/metrics")
+    path: Url = default("/metrics")
     address: str | None = None
     port: Int32
 
@@ -122,7 +122,7 @@ class OpenTelemetryBackend(Model):
         refresh_interval: The time between two pushes. By default, 1m.
     """
 
-    endpoint: str = default("")
+    endpoint: Url = default("")
     backend_ref: BackendResourceRef | None = None
     refresh_interval: Duration | None = None
 

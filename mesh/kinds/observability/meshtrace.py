@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import IntOrString, Model, PolicyKind, default
+from mesh.kinds.base import Credential, IntOrString, Model, PolicyKind, Url, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import OpenTelemetry, PolicyStatus, TargetRef
 from mesh.reader import Reader
@@ -27,7 +27,7 @@ class Zipkin(Model):
         shared_span_context: Whether the client and server spans of a request share one span ID.
     """
 
-    url: str
+    url: Url
     trace_id128bit: bool = msgspec.field(default_factory=lambda: False, name="traceId128bit")
     api_version: Literal["httpJson", "httpProto"] = default("httpJson")
     shared_span_context: bool = default(True)
@@ -42,7 +42,7 @@ class Datadog(Model):
             and `web_OUTBOUND_backend`.
     """
 
-    url: str
+    url: Url
     split_service: bool = default(False)
 
 
@@ -85,7 +85,7 @@ class HeaderTag(Model):
     """
 
     name: str
-    default: str | None = None
+    default: Credential | None = None
 
 
 class Tag(Model):
@@ -97,7 +97,7 @@ class Tag(Model):
     """
 
     name: str
-    literal: str | None = None
+    literal: Credential | None = None
     header: HeaderTag | None = None
 
 

@@ -16,7 +16,6 @@ from mesh.kinds import checks
 from mesh.kinds.base import (
     Duration,
     FreeForm,
-    FreeText,
     Kds,
     KeyMaterial,
     Kind,
@@ -244,7 +243,7 @@ class Pem(Model):
         value: One or more PEM-encoded certificates.
     """
 
-    value: FreeText
+    value: Annotated[str, Meta(extra={"redact": "keys"})]
 
 
 class CaBundle(Model):

@@ -12,7 +12,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats import pem
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Duration, Model, PolicyKind, default
+from mesh.kinds.base import Credential, Duration, Model, PolicyKind, Url, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security import jwks
@@ -40,8 +40,8 @@ class Jwks(Model):
         cache_duration: The time after which the keys are fetched again, from 1s to 24h. By default, 5m.
     """
 
-    inline: Annotated[str, Meta(max_length=65_536)] | None = None
-    url: Annotated[str, Meta(max_length=2048, pattern=r"^[!-~]*$")] | None = None
+    inline: Annotated[Credential, Meta(max_length=65_536)] | None = None
+    url: Annotated[Url, Meta(max_length=2048, pattern=r"^[!-~]*$")] | None = None
     ca_cert: Annotated[str, Meta(max_length=65_536)] | None = None
     cache_duration: Duration | None = None
 

@@ -37,7 +37,7 @@ _PACKAGE = re.compile(r"^[ \t]*package\s", re.MULTILINE)
 
 
 class InlineText(Model):
-    """Text that is stored in the policy itself, where every reader of the policy can see it.
+    """Text that is stored in the policy itself.
 
     Attributes:
         value: The text, without any encoding.
@@ -47,7 +47,7 @@ class InlineText(Model):
 
 
 class TextSource(Model):
-    """Text that is given inline or in a Secret. Every reader of the policy can see inline text.
+    """Text that is given inline or in a Secret. Inline text is shown to those who may change the policy.
 
     Use either the form of Kong Mesh 2.14 (one of `inlineString`, `inline` and `secret`) or that of 3.0 (`type`, with
     `insecureInline` or `secretRef`).
@@ -60,7 +60,7 @@ class TextSource(Model):
     """
 
     inline_string: FreeText | None = None
-    inline: Annotated[str, Meta(extra={"redact": "keys", "format": "byte"})] | None = None
+    inline: Annotated[str, Meta(extra={"redact": "free", "format": "byte"})] | None = None
     secret: SecretName | None = None
     type: Literal["InsecureInline", "Secret"] | None = None
     insecure_inline: InlineText | None = None

@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import checks
-from mesh.kinds.base import Int32, Kds, Kind, Model, Port, default
+from mesh.kinds.base import Int32, Kds, Kind, Model, Port, Url, default
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Condition
 from mesh.limits import NAME_CHARS_MAX
@@ -64,7 +64,7 @@ class OtelEndpoint(Model):
 
     address: str | None = None
     port: Int32 | None = None
-    path: str | None = None
+    path: Url | None = None
 
 
 class OtelEnv(Model):

@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Duration, Model, PolicyKind
+from mesh.kinds.base import Credential, Duration, Model, PolicyKind, Url
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import REQUESTS, HeaderName, TargetRef
 from mesh.kinds.traffic.meshratelimit import OnRateLimit, response_header_errors
@@ -54,7 +54,7 @@ class ValueLimit(Model):
         value: The header value that the limit applies to.
     """
 
-    value: Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[ -~]*$")]
+    value: Annotated[Credential, Meta(min_length=1, max_length=256, pattern=r"^[ -~]*$")]
     request_rate: Rate
 
 
@@ -104,7 +104,7 @@ class RateLimitService(Model):
             allowed.
     """
 
-    url: Annotated[str, Meta(max_length=512)] | None = None
+    url: Annotated[Url, Meta(max_length=512)] | None = None
     timeout: Duration | None = None
     limit_on_service_fail: bool | None = None
 

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
+from mesh.kinds.base import Credential, Duration, Int32, IntOrString, Model, PolicyKind, Url
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import PLAIN_HTTP, HeaderKeyValue, TargetRef
 from mesh.reader import Reader
@@ -30,8 +30,8 @@ class Tcp(Model):
     """
 
     disabled: bool | None = None
-    send: str | None = None
-    receive: tuple[str, ...] | None = None
+    send: Credential | None = None
+    receive: tuple[Credential, ...] | None = None
 
 
 class HeadersToAdd(Model):
@@ -57,7 +57,7 @@ class Http(Model):
     """
 
     disabled: bool | None = None
-    path: str | None = None
+    path: Url | None = None
     request_headers_to_add: HeadersToAdd | None = None
     expected_statuses: tuple[Int32, ...] | None = None
 

@@ -10,7 +10,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats import regexes
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Model, PolicyKind, Port, default
+from mesh.kinds.base import Credential, Model, PolicyKind, Port, Url, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import (
     REQUESTS,
@@ -56,7 +56,7 @@ class QueryParamsMatch(Model):
 
     type: Literal["Exact", "RegularExpression"]
     name: NonEmpty
-    value: str
+    value: Credential
 
 
 class HttpMatch(Model):
@@ -85,8 +85,8 @@ class PathRewrite(Model):
     """
 
     type: Literal["ReplaceFullPath", "ReplacePrefixMatch"]
-    replace_full_path: str | None = None
-    replace_prefix_match: str | None = None
+    replace_full_path: Url | None = None
+    replace_prefix_match: Url | None = None
 
     @property
     def replacement(self) -> str | None:

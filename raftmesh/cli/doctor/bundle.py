@@ -19,9 +19,9 @@ from typing import Any
 
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
+from mesh.scrubbing import Scrubber
 from raftmesh.cli.common import Connection
 from raftmesh.cli.doctor.results import CheckResult
-from raftmesh.cli.doctor.scrubbing import Scrubber
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import Unreachable

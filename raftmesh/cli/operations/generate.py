@@ -295,9 +295,11 @@ def zone_token(
 @click.option("--name", required=True, help="the name of the user")
 @click.option("--group", "group_lists", multiple=True, help="a group of the user; can be repeated")
 @click.option("--role", type=click.Choice(builtin_roles.ROLES), help="limit the user to this role")
-@mesh_option("", "the mesh of an owner (default: default)")
+@mesh_option("", "the only mesh that the role sees (default for an owner: default)")
 @click.option("--service", default="", help="the service of a service-owner")
-@click.option("--hide-other-meshes", is_flag=True, help="let the user read only the mesh of --mesh")
+@click.option(
+    "--hide-other-meshes", is_flag=True, help="let a user without --role read only the mesh of --mesh"
+)
 @pass_flags(SigningFlags, "signing")
 @output_option()
 @connection_options
@@ -316,10 +318,11 @@ def user_token(
     groups = _parts(group_lists)
     if bool(service) != (role == builtin_roles.SERVICE_OWNER):
         raise CommandError("--service and --role service-owner must be given together")
-    if hide_other_meshes:
+    is_owner = role in (builtin_roles.MESH_OWNER, builtin_roles.SERVICE_OWNER)
+    if hide_other_meshes or (mesh and role and not is_owner):
         groups.append(ONLY_MESH + (mesh or "default"))
-    elif mesh and role in (None, builtin_roles.READ_ONLY):
-        raise CommandError("--mesh: requires --hide-other-meshes, or --role mesh-owner or service-owner")
+    elif mesh and not role:
+        raise CommandError("--mesh: requires --role or --hide-other-meshes")
     if role:
         groups.append(builtin_roles.group_of(role, mesh or "default", service))
     for reason in builtin_roles.group_errors(groups):

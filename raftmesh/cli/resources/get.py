@@ -13,6 +13,7 @@ import orjson
 
 from mesh.documents.label_selectors import EVERYTHING, Requirements
 from mesh.proxies.readiness import NOT_LISTENING, Reason
+from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.access.issued_tokens import show_tokens
@@ -69,12 +70,17 @@ class _Selection:
     Attributes:
         mesh: None for all meshes.
         name: Empty for all names.
+        with_keys: Whether to print private keys and the data of Secrets.
     """
 
     kinds: list[Kind]
     mesh: str | None
     name: str
     labels: Requirements = EVERYTHING
+    with_keys: bool = False
+
+    def shown(self, document: Document) -> Mapping[str, Any]:
+        return document if self.with_keys else redacted_document(document)
 
     def matches(self, document: Document) -> bool:
         key = key_of(document)
@@ -125,6 +131,9 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 @click.option("--size", type=int, help="the maximum number of resources")
 @click.option("--offset", default="", help="skip this many resources")
 @click.option("--issued-by", default="", metavar="USER", help="with tokens: only those that this user issued")
+@click.option(
+    "--include-secrets", is_flag=True, help="print private keys and the data of Secrets also in a list"
+)
 @at_option
 @connection_options
 def get(
@@ -140,6 +149,7 @@ def get(
     size: int | None,
     offset: str,
     issued_by: str,
+    include_secrets: bool,
     at: str,
     connection: Connection,
 ) -> None:
@@ -168,7 +178,9 @@ def get(
     if len(kinds) > 1 and paging:
         raise CommandError("--size and --offset: require a single kind")
     client = connection.client(at=at)
-    selection = _Selection(kinds, None if all_meshes else mesh, name, requirements_of(selector))
+    selection = _Selection(
+        kinds, None if all_meshes else mesh, name, requirements_of(selector), include_secrets or bool(keys)
+    )
     if watch:
         _watch(client, replace(selection, name=stored_name(client, kinds[0], mesh, name)), output)
     elif len(keys) > 1:
@@ -295,7 +307,7 @@ def _formatted(
         implied_mesh = None if selection.mesh is None else "default"
         return "".join(reference(key_of(item), implied_mesh) + "\n" for item in page["items"])
     if output not in _TABLES:
-        return render(page, output)
+        return render({**page, "items": list(map(selection.shown, page["items"]))}, output)
     # Scripts get kumactl's columns unless they ask for more.
     has_namespaces = is_terminal(sys.stdout) and any(label_of(item, NAMESPACE) for item in page["items"])
     wants_status = output == "wide" or len(kinds) > 1 or is_terminal(sys.stdout)
@@ -378,7 +390,7 @@ def _watch(client: Client, selection: _Selection, output: str) -> None:
             heading, _, *lines = table(headings, [widest, *rows]).splitlines(keepends=True)
             sys.stdout.write("".join(lines if n else [heading, *lines]))
         for event, document in () if output in _TABLES else changes:
-            change = {"type": event, "object": document}
+            change = {"type": event, "object": selection.shown(document)}
             if output == "name":
                 sys.stdout.write(_formatted(selection, {"items": [document]}, output))
             else:

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import orjson
 
-from mesh.redaction import redact_resource
+from mesh.redaction import Hide, redact_resource
 from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.history import undone_index
@@ -40,7 +40,7 @@ def reason_of(folder: str, reason: str) -> str:
 def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
     """Return the document with the labels of its folder.
 
-    A document with key material gets no digest: everybody can read labels in the history, and could guess the key.
+    A document with a key or credential gets no digest: everybody can read labels, and could guess it.
     """
     owned = Loaded(document, document.file, document.text, document.steps, document.position)
     head: Document = owned
@@ -50,7 +50,7 @@ def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
         name: value for name, value in (head.get("labels") or {}).items() if name != DIGEST
     }
     labels[OWNER], labels[KEY] = folder, _digest(list(resource.key))
-    if redact_resource(resource) == resource:
+    if redact_resource(resource, Hide.ALL) == resource:
         content = {field: value for field, value in owned.items() if field not in _NOT_CONTENT}
         labels[DIGEST] = _digest(content)
     return owned

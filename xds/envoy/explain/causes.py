@@ -105,9 +105,19 @@ class Probe:
         plan: The query for the proxy's plan.
         name: The name of the Envoy resource.
         path: The value's location in that resource's JSON; empty for the whole resource.
+        redact: Removes what the user may not see from that JSON.
     """
 
-    def __init__(self, view: View, plan: Query, type_url: str, name: str, path: Path = ()) -> None:
+    def __init__(
+        self,
+        view: View,
+        plan: Query,
+        type_url: str,
+        name: str,
+        path: Path = (),
+        redact: Callable[[Any], Any] | None = None,
+    ) -> None:
+        self._redact = redact
         self.engine = Engine(view)
         self.plan, self.type_url, self.name = plan, type_url, name
         self._view = view
@@ -185,7 +195,10 @@ class Probe:
     def _json(self, encoded: Encoded | None) -> Any:
         if encoded is None:
             return ABSENT
-        return render({self.type_url: {self.name: encoded}})[self.type_url][self.name]
+        rendered = render({self.type_url: {self.name: encoded}})
+        # Of a proxy's own keys, nothing but the name is shown.
+        document = rendered[self.type_url][self.name] if rendered else {"name": self.name}
+        return self._redact(document) if self._redact else document
 
 
 class Needed(NamedTuple):

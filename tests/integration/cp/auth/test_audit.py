@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.builders import secret
 from tests.support.cp.auth.access import SETTINGS, audited, user
 from tests.support.cp.worker import ApiFactory
 
@@ -14,7 +15,8 @@ async def test_audit_log_records_secret_reads_sign_ins_and_denied_requests_witho
     api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static"})
     await api.mesh()
     bob = await user(api, "bob", "mesh-system:role:mesh-owner:default")
-    key = "dataplane-token-signing-key-default-1"
+    key = "password"
+    await api.put(f"/meshes/default/secrets/{key}", secret(key, b"p"))
     for path in ("/meshes", "/meshes/default/secrets", f"/meshes/default/secrets/{key}"):
         assert (await api.get(path, headers=bob)).status == 200
     assert [(line["user"], line["name"]) for line in audited(caplog, "secret-read")] == [("bob", key)] * 2

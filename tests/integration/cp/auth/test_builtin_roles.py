@@ -207,7 +207,7 @@ async def test_builtin_roles_limit_access_to_token_secret_and_cluster_endpoints(
 
     requests: list[tuple[tuple[str, str, Any], tuple[str, ...]]] = [
         (("GET", "/meshes/default/dataplanes", None), (READER, OWNER, OF_BACKEND)),
-        (("GET", "/cluster/checks", None), (READER, OWNER, OF_BACKEND)),
+        (("GET", "/cluster/checks", None), (READER,)),
         (token("backend"), (OWNER, OF_BACKEND)),
         (token("backend", name="backend-1"), (OWNER, OF_BACKEND)),
         (
@@ -248,11 +248,14 @@ async def test_generate_user_token_maps_the_role_flag_to_a_group_and_rejects_inv
     ran = await cli(*command, "--role", "service-owner", "--service", "backend", api=api)
     me = await api.get("/who-am-i", headers={"Authorization": f"Bearer {ran.out}"})
     assert (me.json["groups"][0], ran.err) == (OF_BACKEND, "")
+    ran = await cli(*command, "--role", "read-only", "--mesh", "other", api=api)
+    meshes = await api.get("/meshes", headers={"Authorization": f"Bearer {ran.out}"})
+    assert [mesh["name"] for mesh in meshes.json["items"]] == ["other"]
     assert "choose its rights with --role" in (await cli(*command, api=api)).err
     for flags in (
         ("--role", "service-owner"),
         ("--role", "service-owner", "--service", "*"),
-        ("--role", "read-only", "--mesh", "default"),
+        ("--mesh", "default"),
         ("--role", "read-only", "--group", "mesh-system:admin"),
     ):
         assert (await cli(*command, *flags, api=api)).status == 1

@@ -11,7 +11,7 @@ import pytest
 
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, policy
 from cp.api.routing import PARAMETER, Route
-from cp.auth.builtin_roles import MESH_OWNER, group_of
+from cp.auth.builtin_roles import MESH_OWNER, READ_ONLY, SERVICE_OWNER, group_of
 from cp.auth.rights import Right, Scope
 from cp.auth.users import ONLY_MESH
 from cp.process.extensions import all_routes
@@ -24,7 +24,7 @@ from tests.support.observe.traffic.zone import load
 OTHER = "othermesh"
 MARKER = "classified"  # in the other mesh's resources, and in no request
 PUBLIC = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
-OWNER = (group_of(MESH_OWNER, "default", ""), ONLY_MESH + "default")
+OWNER = (group_of(MESH_OWNER, "default", ""),)
 
 
 def timeout(name: str, in_mesh: str) -> dict[str, Any]:
@@ -126,6 +126,34 @@ async def test_a_mesh_owner_can_read_and_write_only_its_own_mesh(shared: Api) ->
         ("/tokens/revocations", {"type": "dataplane", "mesh": OTHER, "name": "web"}),
     ):
         assert (await shared.call("POST", path, body, headers=headers)).status == 403, path
+
+
+async def test_roles_for_one_mesh_see_only_that_mesh(shared: Api) -> None:
+    writes = ["CREATE", "UPDATE", "DELETE"]
+    await apply(
+        shared,
+        role(
+            "one",
+            {"mesh": "default", "access": writes},
+            {"types": ["Mesh"], "names": ["default"], "access": writes},
+        ),
+        role("all", {"mesh": "*", "access": ["VIEW_STATS"]}),
+        binding("bob", "bob", "one"),
+        binding("cat", "cat", "one", "all"),
+    )
+    for name, groups, meshes in (
+        ("ann", [group_of(SERVICE_OWNER, "default", "web")], ["default"]),
+        ("ann", [group_of(SERVICE_OWNER, OTHER, "web"), *OWNER], ["default", OTHER]),
+        ("ann", [*OWNER, group_of(READ_ONLY, "", "")], ["default", OTHER]),
+        ("bob", [], ["default"]),
+        ("cat", [], ["default", OTHER]),
+    ):
+        headers = await user(shared, name, *groups)
+        assert [
+            item["name"] for item in (await shared.get("/meshes", headers=headers)).json["items"]
+        ] == meshes
+        other = await shared.get(f"/meshes/{OTHER}/meshtimeouts", headers=headers)
+        assert other.status == (200 if OTHER in meshes else 403)
 
 
 async def test_watch_omits_events_of_meshes_that_the_user_may_not_read(shared: Api) -> None:

@@ -76,7 +76,7 @@ async def test_revoking_a_user_transitively_revokes_all_tokens_that_the_user_iss
         assert token_id in listed
         assert token_id in [line["id"] for line in audited(caplog, "token-issued")]
         assert token.rpartition(".")[2] not in history + caplog.text
-    assert (await api.get("/tokens", headers=deputy)).json["total"] == 4
+    assert (await api.get("/tokens", headers=deputy)).json["total"] == 3  # those of the mesh's proxies
 
     async with api.session.get(f"{api.base}/meshes?watch=true", headers=deputy) as watch:
         assert "revoked 5 tokens" in (await cli("revoke", "user-token", "--name", "eve", api=api)).out

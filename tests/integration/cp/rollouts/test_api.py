@@ -13,7 +13,6 @@ from chaos.builders import secret
 from chaos.stored_resources import transaction_of
 from chaos.waiting import REACTION_S, eventually
 from cp.auth.builtin_roles import PREFIX
-from cp.auth.users import ONLY_MESH
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.kinds.security.rollout import RECORD, Issuer, Rollout, rollout_of
 from mesh.records import ROLLOUT_RUNS
@@ -121,11 +120,11 @@ async def test_only_users_who_may_write_the_secrets_control_a_rollout(api: Api) 
         f"{path}/skip": {"proxies": ["default/web"]},
     }
     for role in ("read-only", "service-owner:default:web", "mesh-owner:other"):
-        headers = await user(api, "joe", PREFIX + role)
+        headers = await user(api, "joe", PREFIX + role, PREFIX + "read-only")
         assert (await api.get(path, headers=headers)).status == 200
         for target, body in requests.items():
             assert (await api.call("POST", target, body, headers=headers)).status == 403, (role, target)
-    outsider = await user(api, "joe", f"{PREFIX}mesh-owner:other", f"{ONLY_MESH}other")
+    outsider = await user(api, "joe", f"{PREFIX}mesh-owner:other")
     assert (await api.get(path, headers=outsider)).status == 403
 
 

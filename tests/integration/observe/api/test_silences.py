@@ -8,7 +8,6 @@ import pytest
 
 from chaos.builders import dataplane
 from chaos.waiting import eventually
-from cp.auth.users import ONLY_MESH
 from cp.runtime.view.history import History
 from mesh.analysis.codes import CODES, SECURITY_CODES
 from observe.api import silences
@@ -45,11 +44,11 @@ async def test_only_a_services_owners_may_silence_its_problems(make_api: ApiFact
     assert created["createdBy"] == "ann"
     path = f"/silences/{created['id']}"
     for role in ("read-only", "service-owner:default:web", "mesh-owner:other"):
-        headers = await user(api, "bob", ROLE + role)
+        headers = await user(api, "bob", ROLE + role, ROLE + "read-only")
         assert (await silence(api, problem, headers)).status == 403
         assert (await api.call("DELETE", path, headers=headers)).status == 403
         assert (await apply(api, profile("backend"), headers=headers)).status == 403
-    tenant = await user(api, "eve", ROLE + "mesh-owner:other", ONLY_MESH + "other")
+    tenant = await user(api, "eve", ROLE + "mesh-owner:other")
     assert (await api.call("GET", "/silences", headers=tenant)).json["items"] == []
     assert (await silence(api, problem, tenant)).status == 404
     assert (await api.call("DELETE", path, headers=owner)).status == 200

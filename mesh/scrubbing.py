@@ -1,8 +1,7 @@
-"""Removes everything that may be a secret from the files of a bundle. Pure.
+"""Removes credentials from what has no declared fields: Envoy's configuration, messages, and the files of a bundle.
 
-A bundle leaves the organisation, so this hides more than the API does (mesh/redaction.py): also the values of headers,
-payloads, patches, and the credentials in URLs. A proxy repeats such values in its configuration and in its errors. So
-`hide` remembers what it removed from one file, and `scrub` then removes that from all files.
+A proxy repeats the values of policies in its configuration and in its errors. So a Scrubber remembers what is redacted
+from resources (mesh/redaction.py), and `scrub` then removes that wherever it appears.
 """
 
 from __future__ import annotations
@@ -10,12 +9,12 @@ from __future__ import annotations
 import base64
 import contextlib
 import re
-from collections.abc import Callable, Iterable, Iterator
-from functools import cache
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from typing import Any
 
 from mesh.formats import yaml_loader
-from mesh.redaction import HIDDEN, redacted_document, without_keys
+from mesh.redaction import CREDENTIALS_IN_URL, HIDDEN, Hide, hidden_texts, redacted_document, without_keys
 
 # Fields of resources, settings and Envoy whose text is hidden, and those below which all text is.
 _TEXT = re.compile(
@@ -23,8 +22,6 @@ _TEXT = re.compile(
     re.IGNORECASE,
 )
 _SUBTREE = re.compile(r"body|receive|private_?key|password|generic_?secret", re.IGNORECASE)
-_USER_IN_URL = re.compile(r"(?<=://)([^\s/]+)(?=@)")
-_QUERY = re.compile(r"(?<=[\w/]\?)([^\s\"'=?]{1,100}=[^\s\"']+)")
 _WORD = re.compile(r"[\w+-]{8,}", re.ASCII)
 # An ordinary word or an Envoy constant. If it is part of a secret, it is too common to redact wherever it occurs.
 _COMMON = re.compile(r"[A-Za-z][a-z]{0,14}|[A-Z]{1,15}(?:_[A-Z]+)*|[a-z]+(?:_[a-z]+)+")
@@ -32,26 +29,35 @@ _FIELD = re.compile(r"[a-z][A-Za-z_]*")
 _ENVOYS_NAME = re.compile(r"(?:type\.googleapis\.com/|envoy\.)[\w.]+")
 # The length range of secrets that are also redacted as substrings, and not only where they are a whole string.
 _PART_CHARS_MIN, _PART_CHARS_MAX = 6, 200
+# A configuration repeats the same few strings.
+_REMEMBERED_MAX = 4_096
 
 
 class Scrubber:
     """A two-pass redactor of secrets. Pass all documents through `hide` before passing any through `scrub`."""
 
-    def __init__(self, secrets: Iterable[str] = ()) -> None:
+    def __init__(self, secrets: Iterable[str] = (), names: Iterable[str] = ()) -> None:
+        """Start with known secrets, and with names, which are never hidden."""
         self._secrets = set(filter(None, secrets))
-        self._names: set[str] = set()
+        self._names = set(names)
+
+    def __bool__(self) -> bool:
+        """Return whether there is any secret to remove."""
+        return bool(self._secrets)
+
+    def remember(self, document: Mapping[str, Any], hide: Hide) -> None:
+        """Add the texts that are redacted from a resource to the secrets."""
+        for text, is_foreign in hidden_texts(document, hide):
+            # A header with commas becomes several headers.
+            self._secrets.update(_values(text) if is_foreign else {text, *text.split(",")} - {""})
 
     def hide_resource(self, document: dict[str, Any]) -> Any:
         """Return a resource without secrets."""
         self._names.update(_texts([document.get("name"), document.get("mesh"), document.get("labels")]))
-        shown = dict(redacted_document(document))
+        self.remember(document, Hide.ALL)
+        shown = dict(redacted_document(document, Hide.ALL))
         if shown.get("type") == "ZoneInsight":  # the settings of a zone, as text
             shown = _replace(shown, "config", lambda _: HIDDEN)
-        elif shown.get("type") == "MeshProxyPatch":
-            shown = _replace(document, "value", self._hide_patch)
-        else:
-            self._secrets |= set(_texts(document)) - set(_texts(shown))
-            shown = _replace(shown, "config", self._hide_all)  # of an extension, in any form
         return self.hide(shown)
 
     def hide(self, value: Any) -> Any:
@@ -59,7 +65,7 @@ class Scrubber:
         if isinstance(value, list):
             return [self.hide(item) for item in value]
         if isinstance(value, str):
-            return _QUERY.sub(self._hide_match, _USER_IN_URL.sub(self._hide_match, value))
+            return CREDENTIALS_IN_URL.sub(self._hide_match, value)
         if not isinstance(value, dict):
             return value
         is_pair = "name" in value or "key" in value  # a header, a query parameter or an attribute
@@ -82,7 +88,7 @@ class Scrubber:
         longest_first = sorted(parts - {HIDDEN, HIDDEN.strip("()")}, key=len, reverse=True)
         pattern = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
 
-        @cache
+        @lru_cache(maxsize=_REMEMBERED_MAX)
         def scrub_text(text: str) -> str:
             if _ENVOYS_NAME.fullmatch(text):
                 return text
@@ -110,14 +116,15 @@ class Scrubber:
         self._secrets |= texts
         return HIDDEN if texts else value
 
-    def _hide_patch(self, value: Any) -> str:
-        """Redact a patch, which may be a YAML string. Record its values as secrets, but not its field names."""
-        with contextlib.suppress(yaml_loader.YamlError):
-            value = yaml_loader.load(value) if isinstance(value, str) else value
-        self._secrets.update(
-            text for text in _texts(value) if not (text.isupper() and _COMMON.fullmatch(text))
-        )
-        return HIDDEN
+
+def _values(text: str) -> list[str]:
+    """Return the strings in a text that may be YAML, such as a patch, without its field names and constants."""
+    value: Any = text
+    with contextlib.suppress(yaml_loader.YamlError):
+        value = yaml_loader.load(text)
+    # As a string of a JSON patch, a text reaches Envoy unparsed.
+    texts = [text, *_texts(value)] if len(text.splitlines()) == 1 else _texts(value)
+    return [text for text in texts if text and not (text.isupper() and _COMMON.fullmatch(text))]
 
 
 def _texts(value: Any) -> Iterator[str]:
