@@ -107,7 +107,8 @@ def _to_monitoring_clients(config: Config) -> Iterator[Grant]:
         what = f"read metrics (diagnostics.interface is {config.diagnostics.interface})"
         yield Grant("every client", what)
     prometheus = config.monitoring_assignment_server
-    if config.mode == "zone" and prometheus.enabled and not is_loopback(prometheus.interface):
+    is_open = config.api_server.authn.open_to_network and not is_loopback(prometheus.interface)
+    if config.mode == "zone" and prometheus.enabled and is_open:
         what = (
             f"read where the metrics of proxies are, on port {prometheus.port} (monitoringAssignmentServer)"
         )

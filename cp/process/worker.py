@@ -17,6 +17,7 @@ from typing import Any
 
 from cp.api.app import create_app
 from cp.api.context import Context
+from cp.api.requests.auth import admit_to_discovery
 from cp.auth.access import Access
 from cp.auth.login.local_admin import LocalAdmin, sign_in_secrets
 from cp.auth.pod_tokens import PodTokens
@@ -427,7 +428,9 @@ class Worker:
         """Serve the addresses of metrics to Prometheus."""
         settings = self.config.monitoring_assignment_server
         tls = server_context(self.config, settings) if settings.tls_enabled else None
-        assignments = MonitoringAssignments(settings, self.live)
+        assignments = MonitoringAssignments(
+            settings, self.live, partial(admit_to_discovery, context=self.context)
+        )
         opened = self.open_port(settings.interface, settings.port, "monitoringAssignmentServer.port")
         limits = "monitoringAssignmentServer.limits"
         stop = await serve_port(assignments.app(), opened, settings.limits, limits, tls)

@@ -194,6 +194,7 @@ monitoring:
     enabled: false
   scrapeConfig:
     enabled: false
+    tokenSecret: raftmesh-prometheus
   prometheusRule:
     enabled: false
 networkPolicy:

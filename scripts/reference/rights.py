@@ -20,7 +20,7 @@ OTHER_PORTS = (
     (
         "5676",
         "where the metrics of proxies are, for Prometheus",
-        "nothing, as in Kuma; `monitoringAssignmentServer.interface` limits who can connect",
+        "a user, such as one with the role `prometheus`",
     ),
     ("5678", "`POST /bootstrap`", "a dataplane or zone token"),
     ("5678", "`POST /tokens/renewal`", "a dataplane or zone token"),

@@ -23,6 +23,8 @@ SLICE = 200
 
 Place = tuple[str, str]
 """Mesh and name of a Dataplane."""
+Meshes = frozenset[str] | None
+"""The meshes that a client may list; None for all."""
 
 
 class Response(NamedTuple):
@@ -46,7 +48,7 @@ class Discovery:
         self._engine.watch(clients.query())
         self._watched: set[Place] = set()
         self._by_client: dict[str, dict[Place, tuple[Target, ...]]] = {}
-        self._responses: dict[str, Response] = {}
+        self._responses: dict[str, dict[Meshes, Response]] = {}
         for dataplane in view.list("Dataplane"):
             self._watch((dataplane.mesh, dataplane.name))
 
@@ -75,12 +77,16 @@ class Discovery:
                 self._update(query)
         return self._engine.pending
 
-    def response(self, client: str) -> Response:
+    def response(self, client: str, meshes: Meshes = None) -> Response:
         """Return the scrape targets for a Prometheus client ID. One that no MeshMetric names gets the default set."""
         group = client if client in self._engine.get(clients) else ""
-        if group not in self._responses:
-            self._responses[group] = _encoded(self._by_client.get(group, {}))
-        return self._responses[group]
+        responses = self._responses.setdefault(group, {})
+        if meshes not in responses:
+            places = self._by_client.get(group, {}).items()
+            responses[meshes] = _encoded(
+                {place: targets for place, targets in places if meshes is None or place[0] in meshes}
+            )
+        return responses[meshes]
 
     def _watch(self, place: Place) -> None:
         if place not in self._watched:

@@ -2,23 +2,23 @@
 
 `GET /targets?clientId=` has the same for `http_sd_configs`: Debian builds Prometheus without Kuma's discovery.
 
-As in Kuma, a client needs no token: it learns where metrics are, not the metrics. Nothing is derived until the first
-client asks.
+A client needs a token, as for the same facts from the API. Nothing is derived until the first client asks.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from cp.http_errors import Problem, bad_request
 from cp.net.request_body import read_json
 from cp.net.responses import error_response
 from cp.net.slow_clients import timed
-from cp.observability.monitoring.discovery import Discovery
+from cp.observability.monitoring.discovery import Discovery, Meshes
 from cp.runtime.reconciliation.controller import Controller, Placement, single_key
 from cp.runtime.settings.proxies import MonitoringAssignmentServer
 from cp.runtime.view.live import LiveView
@@ -36,13 +36,19 @@ PAUSE_S = 1.0
 WAITING_MAX = 1_000
 # A client that wants to wait longer asks again.
 WAIT_S_MAX = 600.0
-_TOO_SLOW = Problem(408, "Request Timeout", "body: arrived too slowly")
 
 
 class MonitoringAssignments:
-    """Answers each Prometheus as soon as its targets change. CONTROLLER updates them, from the first request on."""
+    """Answers each Prometheus as soon as its targets change. CONTROLLER updates them, from the first request on.
 
-    def __init__(self, settings: MonitoringAssignmentServer, live: LiveView) -> None:
+    Args:
+        admit: Returns the meshes that a request may list. Raises Problem if it may list none.
+    """
+
+    def __init__(
+        self, settings: MonitoringAssignmentServer, live: LiveView, admit: Callable[[web.Request], Meshes]
+    ) -> None:
+        self._admit = admit
         self._settings = settings
         self._live = live
         self._asked = asyncio.Event()
@@ -54,7 +60,7 @@ class MonitoringAssignments:
 
     def app(self) -> web.Application:
         """Return the application of the port."""
-        app = web.Application(middlewares=[timed])
+        app = web.Application(middlewares=[timed, _problems])
         app.add_routes([web.post(PATH, self._discover), web.get("/targets", self._targets)])
         return app
 
@@ -82,28 +88,28 @@ class MonitoringAssignments:
         await asyncio.sleep(PAUSE_S)
 
     async def _targets(self, request: web.Request) -> web.Response:
+        meshes = self._admit(request)
         self._asked.set()
         while self._discovery is None:
             await self._moved.wait()
-        discovered = self._discovery.response(request.query.get("clientId", ""))
+        discovered = self._discovery.response(request.query.get("clientId", ""), meshes)
         return web.Response(body=discovered.groups, content_type="application/json")
 
     async def _discover(self, request: web.Request) -> web.Response:
+        self._admit(request)
+        wait_s = self._wait_s(request)
         try:
-            wait_s = self._wait_s(request)
             client, version = _client(await read_json(request, REQUEST_BYTES_MAX))
-            if self._waiting >= WAITING_MAX:
-                raise Problem(
-                    503, "Service Unavailable", f"{WAITING_MAX} clients are already waiting; retry later"
-                )
         except TimeoutError:
-            return error_response(_TOO_SLOW.body(), _TOO_SLOW.status)
-        except Problem as problem:
-            return error_response(problem.body(), problem.status, problem.headers)
+            raise Problem(408, "Request Timeout", "body: arrived too slowly") from None
+        if self._waiting >= WAITING_MAX:
+            raise Problem(
+                503, "Service Unavailable", f"{WAITING_MAX} clients are already waiting; retry later"
+            )
         self._asked.set()
         self._waiting += 1
         try:
-            body = await self._newer(client, version, wait_s)
+            body = await self._newer(request, client, version, wait_s)
         finally:
             self._waiting -= 1
         if body is None:
@@ -119,14 +125,14 @@ class MonitoringAssignments:
         except ValueError as error:
             raise bad_request(str(error), "Could not parse fetch-timeout") from error
 
-    async def _newer(self, client: str, version: str, wait_s: float) -> bytes | None:
+    async def _newer(self, request: web.Request, client: str, version: str, wait_s: float) -> bytes | None:
         """Wait until a client's scrape targets differ from its version, and return them as JSON; None on a timeout."""
         while self._discovery is None:  # the first request waits for its response, whatever its timeout
             await self._moved.wait()
         try:
             async with asyncio.timeout(wait_s or None):
                 while True:
-                    moved, discovered = self._moved, self._discovery.response(client)
+                    moved, discovered = self._moved, self._discovery.response(client, self._admit(request))
                     if discovered.version != version:
                         return discovered.body
                     if not wait_s:
@@ -134,6 +140,14 @@ class MonitoringAssignments:
                     await moved.wait()
         except TimeoutError:
             return None
+
+
+@web.middleware
+async def _problems(request: web.Request, handler: Handler) -> web.StreamResponse:
+    try:
+        return await handler(request)
+    except Problem as problem:
+        return error_response(problem.body(), problem.status, problem.headers)
 
 
 def _client(body: Any) -> tuple[str, str]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from cp.auth.builtin_roles import PREFIX, PROMETHEUS
+from cp.auth.issued.records import unrevoked
 from cp.auth.issued.renewals import copied_tokens
 from cp.auth.key_rotation import running_rotation
 from cp.key_rotation.inventory import former_members
@@ -20,10 +22,13 @@ from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.analysis.status.pending_precedence import pending_policies
+from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
+from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.view import View
 from mesh.wording import some_of
+from observe.diagnosis.expirations import TOKEN_NOTICE_S
 from observe.diagnosis.inputs import Replica, replica_check
 
 LARGE_RESOURCES_MAX = 20
@@ -215,3 +220,16 @@ def check_copied_tokens(replica: Replica) -> Iterator[Diagnostic]:
         yield replica_check(
             "tokens", "warning", f"{text}; replace it, then run `raftmesh revoke token --id {token.id}`"
         )
+
+
+@analyzer("tokens", needs=Needs.REPLICA)
+def check_prometheus_tokens(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the tokens of Prometheus that expire soon, and have no successor. It would stop finding new proxies."""
+    view, role = replica.view, PREFIX + PROMETHEUS
+    tokens = (token for token in ISSUED_TOKEN.values(view) if role in token.claims.get("Groups", ()))
+    by_expiry = sorted(unrevoked(view, tokens), key=lambda token: token.expires_s)
+    for token in {token.name: token for token in by_expiry}.values():
+        if token.expires_s - replica.now_s < min(TOKEN_NOTICE_S, (token.expires_s - token.issued_s) / 4):
+            text = f"the token of {token.name!r} ends at {rfc3339(token.expires_s * 1000)}"
+            remedy = f"give Prometheus another from `raftmesh generate user-token --role {PROMETHEUS}`"
+            yield replica_check("tokens", "warning", f"{text}; {remedy}")

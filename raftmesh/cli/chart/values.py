@@ -478,9 +478,11 @@ class ScrapeConfig(Section, frozen=True):
 
     Attributes:
         enabled: Whether the chart creates the ScrapeConfig.
+        token_secret: The Secret whose key `token` has the token with which Prometheus lists the proxies.
     """
 
     enabled: bool = False
+    token_secret: str = "raftmesh-prometheus"
 
 
 class PrometheusRule(Section, frozen=True):

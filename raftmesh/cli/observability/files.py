@@ -12,6 +12,7 @@ import yaml
 
 from raftmesh.cli.observability.grafana import DATASOURCE_UID, Json, dashboards
 
+TOKEN_FILE = "prometheus/token"
 SCRAPE_INTERVAL = "15s"
 # Grafana computes rates over four times this. Traffic counters only move with each report, every 15 s.
 DATA_INTERVAL = "30s"
@@ -67,7 +68,15 @@ def _prometheus(setup: Setup) -> Json:
     jobs: list[Json] = [{"job_name": "raftmesh", "static_configs": [replicas]}]
     if setup.discovery:
         # Every replica lists all proxies; Prometheus scrapes targets with equal labels once.
-        servers = [{"url": f"{url}/targets", "refresh_interval": SCRAPE_INTERVAL} for url in setup.discovery]
+        token_file = str(setup.directory / TOKEN_FILE)
+        servers = [
+            {
+                "url": f"{url}/targets",
+                "refresh_interval": SCRAPE_INTERVAL,
+                "authorization": {"credentials_file": token_file},
+            }
+            for url in setup.discovery
+        ]
         labels = [
             {"action": "labelmap", "regex": "__meta_kuma_(mesh|service|dataplane)"},
             {"target_label": "control_plane", "replacement": setup.name},

@@ -17,8 +17,12 @@ from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_f
 
 DIAGNOSTICS_PORT, DISCOVERY_PORT, OTLP_PORT = 5680, 5676, 4317
 _ADDRESS = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+)(?::([0-9]{1,5}))?", re.ASCII)
+_TOKEN = """\
+  (umask 077; raftmesh generate user-token --name prometheus --role prometheus --valid-for 365d > {})
+"""
 _NEXT = """
 Next:
+{1}\
   raftmesh apply -f {0}/meshmetric.yaml    # proxies publish their metrics, on port 5670
   prometheus --config.file {0}/prometheus/prometheus.yaml
   sudo cp -r {0}/grafana/provisioning /etc/grafana/ && sudo systemctl restart grafana-server
@@ -81,7 +85,7 @@ class SetupFlags:
 def observability(directory: str, flags: SetupFlags, overwrite: bool, output: str) -> None:
     """Write files for Prometheus, Grafana and OpenTelemetry."""
     # `install transparent-proxy` imports this module, and runs at each start of a proxy.
-    from raftmesh.cli.observability.files import Setup, contents
+    from raftmesh.cli.observability.files import TOKEN_FILE, Setup, contents
 
     exclusive({"--discovery": flags.discovery, "--no-proxies": flags.no_proxies})
     replicas = [_address("--replica", text, DIAGNOSTICS_PORT) for text in flags.replicas or ["127.0.0.1"]]
@@ -98,10 +102,11 @@ def observability(directory: str, flags: SetupFlags, overwrite: bool, output: st
         collector_address=_address("--collector-address", flags.collector_address, OTLP_PORT),
         otlp_backend=flags.otlp_backend and _backend(flags.otlp_backend),
     )
+    token_step = _TOKEN.format(shlex.quote(f"{directory}/{TOKEN_FILE}")) if setup.discovery else ""
     write_files(
         directory,
         dict(sorted(contents(setup).items())),
-        _NEXT.format(shlex.quote(directory)),
+        _NEXT.format(shlex.quote(directory), token_step),
         output,
         overwrite=overwrite,
     )

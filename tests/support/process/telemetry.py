@@ -100,9 +100,11 @@ async def telemetry_arrives(api: Api, replica: Replica, service: Service) -> Non
         }
         await put(api, replica, "MeshAccessLog", {"backends": [{"type": "Tcp", "tcp": tcp}]})
 
+        token = await prometheus_token(api, replica)
+
         async def is_scraped() -> bool:
             try:
-                address = await target(client, replica, service.name)
+                address = await target(client, replica, service.name, token)
                 async with client.get(f"http://{address}/metrics") as response:
                     text = await response.text()
             except aiohttp.ClientError:
@@ -131,11 +133,19 @@ async def put(api: Api, replica: Replica, kind: str, config: Mapping[str, Any]) 
     await api.put(replica.api, f"/meshes/{MESH}/{kind.lower()}s/telemetry", document)
 
 
-async def target(client: aiohttp.ClientSession, replica: Replica, name: str) -> str:
+async def prometheus_token(api: Api, replica: Replica) -> str:
+    """A token for the discovery of proxies."""
+    body = {"name": "prometheus", "groups": ["mesh-system:role:prometheus"], "validFor": "1h"}
+    return str(await api.post(replica.api, "/tokens/user", body))
+
+
+async def target(client: aiohttp.ClientSession, replica: Replica, name: str, token: str) -> str:
     """Where Prometheus is told to scrape a proxy; "" if nowhere yet."""
     port = yaml.safe_load(replica.config_path.read_text())["monitoringAssignmentServer"]["port"]
     async with client.post(
-        f"http://{HOST}:{port}{DISCOVERY}", json={"node": {"id": "prometheus"}}
+        f"http://{HOST}:{port}{DISCOVERY}",
+        json={"node": {"id": "prometheus"}},
+        headers={"Authorization": f"Bearer {token}"},
     ) as response:
         resources = (await response.json())["resources"]
     found = [

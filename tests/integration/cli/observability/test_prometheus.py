@@ -36,6 +36,7 @@ from tests.support.cp.worker import ApiFactory
 from tests.support.identity.documents import DAY_S, identity, inline, permission, trust
 from tests.support.policies.refusals import BROKEN
 from tests.support.process.fixtures import ready
+from tests.support.process.telemetry import prometheus_token
 
 pytestmark = [
     pytest.mark.slow,
@@ -170,6 +171,9 @@ async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
             mesh_service("backend", app="backend"),
         ]
         await api.apply(cluster.replicas[0].api, "default", documents)
+        (tmp_path / "prometheus" / "token").write_text(
+            await prometheus_token(api, cluster.replicas[0]) + "\n"
+        )
         for service in services:
             metric = yaml.safe_load(
                 (tmp_path / "meshmetric.yaml").read_text().replace("5670", str(next(ports)))

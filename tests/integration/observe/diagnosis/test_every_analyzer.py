@@ -200,6 +200,9 @@ CLUSTER_PATCH = {"cluster": {"operation": "Patch", "value": "conectTimeout: 1s"}
 ALLOW_WEB = permission("spiffe://default/web")
 DOMAINS = [{"type": "Domain", "value": f"h{n}.test", "port": 443, "protocol": "tls"} for n in range(1001)]
 VAULT = {"enabledBackend": "v", "backends": [{"name": "v", "type": "vault", "conf": {}}]}
+OLD_SCRAPER_TOKEN = IssuedToken(
+    "t", "user", 1, 2, name="p", claims={"Groups": ["mesh-system:role:prometheus"]}
+)
 COPIED_TOKEN = IssuedToken(
     "t", "dataplane", NOW_S, NOW_S + 86_400, mesh="default", name="web", renewed_twice_s=NOW_S
 )
@@ -595,6 +598,9 @@ EXAMPLES = {
     ),
     "check_copied_tokens": Example(
         "tokens", "renewed twice", stored=[records.ISSUED_TOKEN.resource(COPIED_TOKEN, "t")]
+    ),
+    "check_prometheus_tokens": Example(
+        "tokens", "give Prometheus another", stored=[records.ISSUED_TOKEN.resource(OLD_SCRAPER_TOKEN, "t")]
     ),
     "check_zone_operation": Example(
         "zones", "auth.type is none", environ=GLOBAL | {"RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}
