@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from mesh import naming
@@ -48,6 +48,29 @@ class Match(NamedTuple):
     def wildcard(self) -> bool:
         return self.kind == "Domain" and self.value.startswith("*")
 
+    @property
+    def is_dynamic(self) -> bool:
+        """Whether it is a domain whose name or port is only known once a client calls it."""
+        return self.wildcard or (self.kind == "Domain" and not self.port)
+
+
+@dataclass(frozen=True, slots=True)
+class Resolution:
+    """How a proxy resolves the domains that a MeshPassthrough allows.
+
+    Attributes:
+        ipv6: Whether its host has an IPv6 address.
+        is_dynamic: Whether it also resolves dynamic matches. That changes their filter chains, so it waits until an
+            upgrade is finished: otherwise, each move between an old and a new replica would close their connections.
+    """
+
+    ipv6: bool = False
+    is_dynamic: bool = False
+
+    def forwards(self, match: Match) -> bool:
+        """Return whether the dynamic forward proxy finds the destination of a match."""
+        return self.is_dynamic and match.is_dynamic
+
 
 class Holding(NamedTuple):
     """Selects the destinations whose connections a proxy holds while it loads them on demand.
@@ -81,6 +104,7 @@ class Passthrough:
     ports: tuple[int, ...] | None = None
     closed: tuple[int, ...] = ()
     matches: tuple[Match, ...] = ()
+    resolution: Resolution = field(default_factory=Resolution)
     configs: KindConfigs = ()
     source: TelemetrySource | None = None
     counting: Counting = Counting.NONE

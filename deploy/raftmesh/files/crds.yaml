@@ -7989,6 +7989,8 @@ spec:
                           nullable: true
                         value:
                           description: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`.
+                            The proxy resolves the name that a client sends, and connects there, whichever address the client
+                            has dialed.
                           type: string
                           nullable: true
                         port:

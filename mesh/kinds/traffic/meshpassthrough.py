@@ -23,7 +23,8 @@ class PassthroughMatch(Model):
 
     Attributes:
         type: Whether `value` is a domain name, an IP address or a CIDR range.
-        value: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`.
+        value: The domain name, IP address or CIDR range. A domain may begin with the wildcard `*.`. The proxy resolves
+            the name that a client sends, and connects there, whichever address the client has dialed.
         port: The destination port. By default, all ports. It is required for `mysql`, for a wildcard domain with an
             HTTP protocol, and for every domain in a mesh with `compatibility` 3.0.
         protocol: The protocol that the application speaks. A domain cannot have `tcp` or `mysql`.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from xds.envoy.draft import Draft, duration_ns, named_extension, seconds, wrap_value
+from xds.envoy.messages import cluster
 
 PREVIOUS_HOSTS = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate"
 PREVIOUS_PRIORITIES = "envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig"
@@ -36,10 +37,20 @@ def resolve_names(draft: Draft, *, ipv6: bool) -> None:
     # Envoy prefers the extension DnsCluster, but with it would ignore a MeshProxyPatch for any of these fields.
     draft["respect_dns_ttl"] = True
     # Without a race, a host that has only IPv6 would spend attempts on the IPv4 addresses.
-    resolver = _BOUNDED_LOOKUP | _FOLLOW_RESOLV_CONF | {"filter_unroutable_families": ipv6 and not is_logical}
-    draft["typed_dns_resolver_config"] = named_extension(
-        "envoy.network.dns_resolver.cares", _C_ARES, resolver
-    )
+    draft["typed_dns_resolver_config"] = resolver(only_routable=ipv6 and not is_logical)
+
+
+def resolver(*, only_routable: bool = False) -> Draft:
+    """Return the settings of Envoy's DNS resolver, which can drop the address families that the host cannot reach."""
+    config = _BOUNDED_LOOKUP | _FOLLOW_RESOLV_CONF | {"filter_unroutable_families": only_routable}
+    return named_extension("envoy.network.dns_resolver.cares", _C_ARES, config)
+
+
+def named_server(name: str, host: str, port: int, *, ipv6: bool) -> Draft:
+    """Return a cluster for one host name. Like an ordinary client, each new connection tries its addresses in turn."""
+    draft = cluster.static(name, host, port)
+    resolve_names(draft, ipv6=ipv6)
+    return draft | {"type": "LOGICAL_DNS"}
 
 
 def eject_unreachable(draft: Draft, *, is_http: bool) -> None:

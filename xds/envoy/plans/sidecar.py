@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh import naming
+from mesh.features import Feature
 from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
 from mesh.resource import ENVOY_ZONE, WORKLOAD, ResourceKey, is_proxyless, namespace_in
 from xds.engine import Context, Query, derivation
@@ -49,7 +50,7 @@ from xds.model.inputs.facts import MeshFacts, Pairs, is_http, mesh_facts
 from xds.model.inputs.policy_config import KindConfigs
 from xds.model.inputs.policy_sets import PolicySet, proxy_sets
 from xds.model.telemetry import TelemetrySource
-from xds.model.transparent_proxy import Holding, Passthrough
+from xds.model.transparent_proxy import Holding, Passthrough, Resolution
 from xds.types import CLUSTER, LISTENER, SECRET
 
 
@@ -126,7 +127,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     names = _names(facts, settings, client, security, reach)
     items = [
         *_probes(facts, client, inbounds),
-        *_transparent(facts, settings, client, policies, source, plain, loaded.holding),
+        *_transparent(ctx, facts, settings, client, policies, source, plain, loaded.holding),
         *loaded.items,
         *admin_items(ctx, ResourceKey("Dataplane", mesh, name), facts.address, facts.admin_port, client),
         *_telemetry(ctx, facts, settings, client, security, policies, names, loaded.asking),
@@ -261,6 +262,7 @@ def _probes(facts: DataplaneFacts, client: Client, inbounds: tuple[Inbound, ...]
 
 
 def _transparent(
+    ctx: Context,
     facts: DataplaneFacts,
     settings: MeshFacts,
     client: Client,
@@ -273,6 +275,9 @@ def _transparent(
     if proxying is None:
         return
     allowed = passthrough.allowed_of(policies.proxy, settings.passthrough)
+    resolution = Resolution()
+    if any(match.kind == "Domain" for match in allowed.matches):
+        resolution = Resolution(client.ipv6, Feature.RESOLVED_WILDCARDS.is_enabled(ctx))
     of_mesh = policies.passthrough
     has_catch_all = facts.networks and any(inbound.port == CATCH_ALL_PORT for inbound in facts.inbounds)
     for ip_version in (4, 6) if proxying.ipv6 else (4,):
@@ -283,6 +288,7 @@ def _transparent(
             client.unified,
             client.reuse_port,
             matches=allowed.matches,
+            resolution=resolution,
             configs=of_mesh,
             source=source if of_mesh else None,
             counting=client.counting,
@@ -305,8 +311,9 @@ def _transparent(
                 listener_keepalive=client.listener_keepalive,
             )
             yield from _passthrough(value)
-    for name, http2 in allowed.clusters():
-        yield Item(CLUSTER, name, transparent_proxy.matched_cluster.query(name, http2, client.caps_rto))
+    for match, http2 in allowed.clusters():
+        query = transparent_proxy.matched_cluster.query(match, http2, resolution, client.caps_rto)
+        yield Item(CLUSTER, match.cluster, query)
     if (client.strict_inbound_ports or plain.closed) and proxying.inbound_port:
         name = naming.NO_DESTINATION_INBOUND
         yield Item(CLUSTER, name, transparent_proxy.no_destination_cluster.query())

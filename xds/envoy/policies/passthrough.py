@@ -4,6 +4,9 @@ The policy allows all traffic, none, or matches. Matches become filter chains of
 server name for TLS, by host for HTTP, by address for the rest. Envoy first matches the port, then the address, the
 server name and the protocols, and never falls back to a less specific port. So matches for all ports are repeated for
 each port that another match names.
+
+A client chooses both the address that it dials and the name that it sends. So the proxy resolves an allowed domain
+itself, and ignores that address.
 """
 
 from __future__ import annotations
@@ -14,11 +17,11 @@ from typing import Any, NamedTuple
 
 from mesh.kinds.traffic.meshpassthrough import KIND
 from xds.envoy.draft import Draft, named_extension, seconds, wrap_value
-from xds.envoy.messages import hcm, transparency
+from xds.envoy.messages import forward_proxy, hcm, transparency
 from xds.envoy.policies import hooks
 from xds.model.inputs.facts import HTTP2_PROTOCOLS
 from xds.model.inputs.policy_config import KindConfigs, config_of
-from xds.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough
+from xds.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough, Resolution
 
 HTTP_INSPECTOR = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"
 HTTP_INSPECTOR_FILTER = "envoy.filters.listener.http_inspector"
@@ -41,12 +44,12 @@ class Allowed(NamedTuple):
     everything: bool
     matches: tuple[Match, ...] = ()
 
-    def clusters(self) -> Iterator[tuple[str, bool | None]]:
-        """Yield the clusters of the destinations, and whether each uses HTTP/2; None if it carries no requests."""
+    def clusters(self) -> Iterator[tuple[Match, bool | None]]:
+        """Yield one match for each cluster, and whether that uses HTTP/2; None if it carries no requests."""
         http = {match.cluster for match in self.matches if match.protocol in HTTP_PROTOCOLS}
         http2 = {match.cluster for match in self.matches if match.protocol in HTTP2_PROTOCOLS}
-        for name in dict.fromkeys(match.cluster for match in self.matches):
-            yield name, name in http2 if name in http else None
+        for name, match in {match.cluster: match for match in self.matches}.items():
+            yield match, name in http2 if name in http else None
 
 
 def allowed_of(configs: KindConfigs, mesh_open: bool) -> Allowed:
@@ -98,7 +101,9 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     matches = tuple(match for match in passthrough.matches if _fits(match, passthrough.ip_version))
     if passthrough.direction != "outbound" or not matches:
         return
-    draft["filter_chains"] = _without_duplicates([*_chains_by_address(matches), *_chains_by_host(matches)])
+    resolution = passthrough.resolution
+    chains = [*_chains_by_address(matches, resolution), *_chains_by_host(matches, resolution)]
+    draft["filter_chains"] = _without_duplicates(chains)
     _let_http_clients_wait(draft["filter_chains"], matches)
     hcm.add_tls_inspector(draft)
     draft["listener_filters"].append(named_extension(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
@@ -144,7 +149,7 @@ def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:
         inspector["filter_disabled"] = {"or_match": {"rules": rules}} if len(rules) > 1 else rules[0]
 
 
-def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:
+def _chains_by_address(matches: Iterable[Match], resolution: Resolution) -> Iterator[Draft]:
     """The chains that are selected by address or by TLS server name."""
     for match in matches:
         if not match.by_host:
@@ -157,7 +162,8 @@ def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:
                 leads = _manager(match.chain, [_host(match, ["*"])])
             else:
                 leads = hcm.tcp_proxy(match.cluster, match.cluster)
-            yield {"name": match.chain, "filter_chain_match": condition, "filters": [leads]}
+            resolving = forward_proxy.sni_filters(ipv6=resolution.ipv6) if resolution.forwards(match) else []
+            yield {"name": match.chain, "filter_chain_match": condition, "filters": [*resolving, leads]}
 
 
 def _condition(match: Match) -> Draft:
@@ -174,7 +180,7 @@ def _range(match: Match) -> Draft:
     return {"address_prefix": str(network.network_address), "prefix_len": wrap_value(network.prefixlen)}
 
 
-def _chains_by_host(matches: Iterable[Match]) -> Iterator[Draft]:
+def _chains_by_host(matches: Iterable[Match], resolution: Resolution) -> Iterator[Draft]:
     """One chain per port for HTTP, because the host of a request is only known after the chain is selected."""
     by_chain: dict[str, list[Match]] = {}
     for match in matches:
@@ -185,10 +191,14 @@ def _chains_by_host(matches: Iterable[Match]) -> Iterator[Draft]:
         "direct_response": {"status": _UNMATCHED_STATUS, "body": {"inline_string": _UNMATCHED_BODY}},
     }
     for name, found in by_chain.items():
-        hosts = [_host(match, list(_domains(match))) for match in found]
+        hosts = [
+            _host(match, list(_domains(match)), is_forwarded=resolution.forwards(match)) for match in found
+        ]
         hosts.append({"name": "no_match", "domains": ["*"], "routes": [refused]})
-        condition = _condition(found[0])
-        yield {"name": name, "filter_chain_match": condition, "filters": [_manager(name, hosts)]}
+        manager = _manager(name, hosts)
+        if any(map(resolution.forwards, found)):
+            forward_proxy.resolve_hosts(manager["typed_config"], ipv6=resolution.ipv6)
+        yield {"name": name, "filter_chain_match": _condition(found[0]), "filters": [manager]}
 
 
 def _manager(name: str, hosts: list[Draft]) -> Draft:
@@ -197,12 +207,14 @@ def _manager(name: str, hosts: list[Draft]) -> Draft:
     )
 
 
-def _host(match: Match, domains: list[str]) -> Draft:
+def _host(match: Match, domains: list[str], *, is_forwarded: bool = False) -> Draft:
     # No MeshTimeout applies here, so none could lift Envoy's default of 15 s.
     action: Draft = {"cluster": match.cluster, "timeout": seconds(0)}
     if match.protocol in HTTP2_PROTOCOLS:
         transparency.retry_refused_streams(action)
-    route = {"match": {"prefix": "/"}, "route": action}
+    route: Draft = {"match": {"prefix": "/"}, "route": action}
+    if is_forwarded:
+        route["match"]["headers"] = [forward_proxy.PLAIN_HOST]
     return {"name": match.value, "domains": domains, "routes": [route]}
 
 

@@ -12,11 +12,11 @@ from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, holding, traffic_stats, transparency
+from xds.envoy.messages import cluster, forward_proxy, hcm, holding, outside, traffic_stats, transparency
 from xds.envoy.policies import hooks
 from xds.model.inputs.client import Counting
 from xds.model.loading import listed_addresses
-from xds.model.transparent_proxy import Passthrough
+from xds.model.transparent_proxy import Match, Passthrough, Resolution
 from xds.types import CLUSTER, LISTENER, Encoded, HttpDiscovery, SplitOptions
 
 ANY_ADDRESS = {4: "0.0.0.0", 6: "::"}
@@ -96,9 +96,17 @@ def passthrough_cluster(
 
 
 @derivation
-def matched_cluster(ctx: Context, name: str, http2: bool | None, caps_rto: bool) -> Encoded:
+def matched_cluster(
+    ctx: Context, match: Match, http2: bool | None, resolution: Resolution, caps_rto: bool
+) -> Encoded:
     """Return the cluster of an allowed destination outside the mesh."""
-    draft = cluster.passthrough(name)
+    name = match.cluster
+    if resolution.forwards(match):
+        draft = forward_proxy.forwarding_cluster(name, ipv6=resolution.ipv6)
+    elif match.kind == "Domain" and not match.is_dynamic:
+        draft = outside.named_server(name, match.value, match.port, ipv6=resolution.ipv6)
+    else:
+        draft = cluster.passthrough(name)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     if http2 is not None:
         cluster.set_http_version(draft, http2=http2)
