@@ -15,6 +15,9 @@ from kds.rules.receiver import (
     parse_version,
 )
 from kds.rules.rewriting import SLASH, accepted_by_zones
+from mesh.analysis.status.pending_precedence import overridden_in_kuma
+from mesh.kinds.mesh import MESH
+from mesh.policy.initial import PREFIXES
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
 from mesh.registry import POLICY_KINDS
@@ -42,6 +45,17 @@ def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
         yield f"zones of Kuma ({', '.join(names[:ZONES_NAMED])}{more}) {loss}"
 
 
+def _loses_by_name(policy: Resource, reader: Reader) -> bool:
+    """Return whether a Kuma zone would let an initial policy of Global override a policy."""
+    mesh = MESH.get(reader, "", policy.mesh) if policy.kind in PREFIXES else None
+    if mesh is None:
+        return False
+    initial = (
+        reader.get(policy.kind, mesh.name, f"{prefix}-{mesh.name}") for prefix in PREFIXES[policy.kind]
+    )
+    return any(overridden_in_kuma(mesh, [policy, *filter(None, initial)]))
+
+
 def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[str]:
     """Yield what one Kuma zone loses of a resource, each as the predicate of a sentence about such zones."""
     if resource.kind in POLICY_KINDS and not POLICY_KINDS[resource.kind].in_kumactl:
@@ -49,6 +63,8 @@ def _losses(resource: Resource, reader: Reader, receiver: Receiver) -> Iterator[
         return
     if is_binding(resource.labels):
         yield "let other policies override it: Kuma has no binding policies"
+    if _loses_by_name(resource, reader):
+        yield "let a default policy override it: give it a name that sorts before `mesh-`"
     for part in filter(None, (resource, inbound_part(resource) if receiver.abilities.is_3_0 else None)):
         copy = ToZone(receiver).convert(part, reader)
         if isinstance(copy, Withheld):

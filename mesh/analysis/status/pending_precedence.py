@@ -1,6 +1,6 @@
 """Finds the policies that will begin to count when an upgrade is finished, because initial ones still override them."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from mesh.analysis.status.overrides import (
     Element,
@@ -11,11 +11,12 @@ from mesh.analysis.status.overrides import (
     outbound_order,
 )
 from mesh.features import Feature
-from mesh.kinds.mesh import MESH
+from mesh.kinds.mesh import MESH, Mesh
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.initial import PREFIXES, is_default_policy
 from mesh.policy.matching.proxy import same_zone
-from mesh.reader import Reader
+from mesh.reader import NoResources, Reader
+from mesh.resource import Resource
 
 
 def pending_policies(reader: Reader) -> list[str]:
@@ -30,18 +31,23 @@ def pending_policies(reader: Reader) -> list[str]:
         f"{kind} {mesh.name}/{name}"
         for mesh in MESH.list(reader)
         for kind in PREFIXES
-        for name in _overridden(reader, kind, mesh.name, mesh.spec.mesh_services_mode != "Exclusive")
+        for name in overridden_in_kuma(mesh, reader.list(kind, mesh.name))
     ]
 
 
-def _overridden(reader: Reader, kind: str, mesh: str, has_tags: bool) -> Iterator[str]:
+def overridden_in_kuma(mesh: Resource[Mesh], policies: Iterable[Resource]) -> Iterator[str]:
+    """Yield the names of those policies of one kind that lose a setting to an initial one, as Kuma ranks them."""
+    has_tags = mesh.spec.mesh_services_mode != "Exclusive"
     initial: list[Element] = []
     own: dict[str, list[Element]] = {}
-    for policy in reader.list(kind, mesh):
-        elements = [element for element in elements_of(reader, policy) if not element.policy.meta.shadow]
-        if not is_default_policy(kind, mesh, policy.display_name):
+    for policy in policies:
+        # Without a cluster version, initial policies have no rank of their own.
+        elements = [
+            element for element in elements_of(NoResources(), policy) if not element.policy.meta.shadow
+        ]
+        if not is_default_policy(policy.kind, policy.mesh, policy.display_name):
             own[policy.name] = elements
-        elif not is_fallback_policy(kind, mesh, policy.display_name):
+        elif not is_fallback_policy(policy.kind, policy.mesh, policy.display_name):
             initial += (element for element in elements if element.is_broad)
     for name, elements in own.items():
         if any(_loses(element, rival, has_tags) for element in elements for rival in initial):

@@ -51,6 +51,7 @@ class Inventory:
     federated: bool
     version: str = ""
     cluster_id: str = ""
+    is_kuma: bool = True
     is_taken_over: bool = False
     config: Mapping[str, Any] = field(default_factory=dict)
     kinds: set[str] = field(default_factory=set)
@@ -162,6 +163,7 @@ def _identified(client: Client) -> Inventory:
         zone=str(zone.get("name") or ""),
         federated=bool(zone.get("globalAddress")),
         version=index["version"],
+        is_kuma="raftmesh" not in index,
         cluster_id=str(index.get("clusterId") or ""),
         config=config,
     )

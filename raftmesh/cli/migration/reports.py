@@ -242,7 +242,7 @@ def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
             for difference in inventory.differences
             if difference.effect == effect
         )
-    for policy in _beginning_to_count(migration) if not inventory.product.startswith("raftmesh") else ():
+    for policy in _beginning_to_count(migration) if inventory.is_kuma else ():
         yield f"differs: {policy}: in Kuma, an initial policy overrides it; here, it counts"
     for item in migration.of("create", "update", "keep"):
         yield from (f"warning: {_name(item)}: {text}" for text in item.warnings if is_about_service(text))

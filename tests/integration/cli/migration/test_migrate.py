@@ -218,6 +218,18 @@ async def test_an_unreachable_source_is_reported_with_its_address(target: Api, c
     assert ran.err.startswith("Error: cannot reach the control plane: http://127.0.0.1:1: ")
 
 
+async def test_the_plan_names_a_policy_that_an_initial_one_overrides_only_in_kuma(
+    serve: Serve, target: Api, cli: Cli
+) -> None:
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"http": {"numRetries": 0}}}
+    own = {"type": "MeshRetry", "mesh": "m", "name": "no-retries", "spec": {"to": [entry]}}
+    source = await serve(
+        Mesh=[{"type": "Mesh", "name": "m"}], MeshRetry=[kuma_default_policies("m")[-1], own]
+    )
+    ran = await cli("migrate", "kuma", "--address", source, api=target)
+    assert "differs: MeshRetry m/no-retries: in Kuma, an initial policy overrides it" in ran.out, ran.err
+
+
 async def test_self_registered_dataplanes_are_copied_as_placeholders(
     serve: Serve, target: Api, cli: Cli
 ) -> None:

@@ -13,6 +13,7 @@ from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Receiver, Withheld
+from mesh.admission.defaults import default_documents
 from mesh.documents.codec import decode
 from mesh.documents.json_form import plain
 from mesh.formats.regexes import NOTHING
@@ -59,6 +60,7 @@ def test_an_invalid_regex_is_sent_to_kuma_zones_as_one_that_matches_nothing() ->
     assert sent(retry("(")) == retry(NOTHING)["spec"]
 
 
+NO_RETRIES = policy("MeshRetry", to=[{"targetRef": ALL, "default": {"http": {"numRetries": 0}}}])
 BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "default": {"action": "Deny"}}]})
 
 
@@ -70,6 +72,8 @@ BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "defaul
         ("kds", "2.14.3", permission(allow=[prefix("/a")]), ""),
         ("kds", "2.14.3", BY_TAGS, ""),
         ("kds", "3.0.0", BY_TAGS, "(z) do not get it: spec.from[0]"),
+        ("kds", "2.14.3", NO_RETRIES, "(z) let a default policy override it"),
+        ("kds", "2.14.3", NO_RETRIES | {"name": "a"}, ""),
         ("events", "3.0.0", permission(allow=[prefix("/a/")]), ""),
     ],
 )
@@ -79,6 +83,7 @@ def test_a_write_warns_if_kuma_zones_cannot_apply_it_as_written(
     link = msgspec.json.encode(LinkStatus("z", protocol=protocol, peer_version=version)).decode()
     stored = [
         {"type": "Mesh", "name": "m"},
+        *(each | {"labels": {"kuma.io/origin": "global"}} for each in default_documents("m", is_3_0=False)),
         {"type": "Zone", "name": "z"},
         {"type": "Config", "name": "zone-link-status.z", "config": link},
     ]

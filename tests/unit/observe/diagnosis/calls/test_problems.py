@@ -41,6 +41,7 @@ from tests.support.mesh.analysis.documents import (
 from tests.support.mesh.analysis.running import (
     diagnostics_of,
 )
+from tests.support.mesh.former_defaults import former_default_policies
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.paths import ROOT
 
@@ -857,7 +858,7 @@ def test_a_problem_caused_by_a_proxy_limit_states_the_limit_and_the_policy_field
 ) -> None:
     (((source, target), values),) = call("ab", failure).items()
     edges = {(source, target._replace(protocol="http")): values}
-    (problem,) = problems(edges, *default_documents("default", is_3_0=False), *policies)
+    (problem,) = problems(edges, *former_default_policies(), *policies)
     assert message in problem.message
     assert remedy in problem.remedy
 
