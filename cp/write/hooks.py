@@ -102,7 +102,9 @@ def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldE
 
 def _patch_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
     """Return the errors for which Envoy would reject the values in a MeshProxyPatch."""
-    return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
+    is_unchanged = update.previous is not None and update.previous.spec == update.resource.spec
+    strict = not (plan.own or update.operation.lenient or is_unchanged)
+    return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget, strict=strict)
 
 
 def _format_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:

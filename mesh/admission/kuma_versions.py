@@ -1,7 +1,8 @@
 """Rules for documents that Kuma 2.14 and 3.0 validate differently. The mesh decides (`Mesh.compatibility`).
 
-Kuma 2.14 accepts the following with a warning, and Kuma 3.0 refuses them: fields that the document's kind does not
-have, labels of Kuma's own prefixes that Kuma does not know, and names that are not DNS labels.
+Kuma 2.14 accepts the following with a warning, and Kuma 3.0 refuses them: labels of Kuma's own prefixes that Kuma
+does not know, names that are not DNS labels, and unknown fields. The last only matters for copies and stored objects: a
+user's unknown fields are always rejected.
 """
 
 from __future__ import annotations

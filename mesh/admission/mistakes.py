@@ -89,7 +89,7 @@ def may_have_mistakes(document: Mapping[str, Any]) -> bool:
 
 def _in_document(document: Mapping[str, Any], kind: Kind) -> Iterator[FieldError]:
     yield from _in_identity(document, document, kind, "")
-    spec = _spec_shape(kind.name, kind.spec_type, kind.wrapped)
+    spec = _spec_shape(kind.name)
     if not kind.wrapped:
         yield from _in_struct(spec, document, "", beside=_HEAD)
         return
@@ -103,7 +103,7 @@ def _in_manifest(manifest: Mapping[str, Any], kind: Kind) -> Iterator[FieldError
     if isinstance(metadata := manifest.get("metadata"), dict):
         yield from unknown_keys(metadata, _METADATA, "metadata")
         yield from _in_identity(manifest, metadata, kind, "metadata")
-    yield from _in_value(_spec_shape(kind.name, kind.spec_type, kind.wrapped), manifest.get("spec"), "spec")
+    yield from _in_value(_spec_shape(kind.name), manifest.get("spec"), "spec")
 
 
 def _in_identity(
@@ -136,9 +136,17 @@ class _Shape(NamedTuple):
 
 
 @cache
-def _spec_shape(kind: str, declared: type, is_wrapped: bool) -> _Shape:
+def _spec_shape(kind: str) -> _Shape:
     selectors = _SELECTORS.union(_MORE_SELECTORS.get(kind, ()))
+    return _shape_of(KINDS[kind].spec_type, selectors, is_protobuf=not KINDS[kind].wrapped)
 
+
+@cache
+def _conf_shape(backend_type: str) -> _Shape:
+    return _shape_of(CONF_TYPES[backend_type], (), is_protobuf=True)
+
+
+def _shape_of(declared: type, selectors: Collection[str], *, is_protobuf: bool) -> _Shape:
     def shape(info: mi.Type, selects: bool, refused: tuple[str | None, ...]) -> _Shape:
         while isinstance(info, mi.Metadata | mi.UnionType):
             is_optional = isinstance(info, mi.UnionType) and isinstance(info.types[0], mi.NoneType)
@@ -152,7 +160,7 @@ def _spec_shape(kind: str, declared: type, is_wrapped: bool) -> _Shape:
             return _Shape(refused)
         spellings = {each.name: each.encode_name for each in info.fields if each.name != each.encode_name}
         fields = {each.encode_name: field(each, selects) for each in info.fields}
-        return _Shape(refused, fields, {} if is_wrapped else spellings)
+        return _Shape(refused, fields, spellings if is_protobuf else {})
 
     def field(info: mi.Field, in_selector: bool) -> _Shape:
         selects = in_selector or info.encode_name in selectors
@@ -192,8 +200,8 @@ def _in_struct(
         if field is None:
             if name not in beside:
                 yield _unknown(path, name, [*fields, *beside])
-        elif name == "conf" and (declared := CONF_TYPES.get(str(struct.get("type")))):
-            yield from _in_value(_spec_shape("", declared, False), value, join(path, name))
+        elif name == "conf" and str(struct.get("type")) in CONF_TYPES:
+            yield from _in_value(_conf_shape(struct["type"]), value, join(path, name))
         elif isinstance(value, dict | list) or value in field.refused:
             yield from _in_value(field, value, join(path, name))
 

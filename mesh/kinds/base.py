@@ -89,8 +89,8 @@ class Model(
 ):
     """The base class of all structs in a spec or status.
 
-    Values are trees without cycles, so the garbage collector does not track them. Unknown fields are ignored, as in
-    Kuma; `mesh.documents.codec.unknown_fields` lists them.
+    Values are trees without cycles, so the garbage collector does not track them. Decoding ignores unknown fields,
+    which copies and stored resources may have; `mesh.admission.mistakes` rejects those of users.
     """
 
 

@@ -75,9 +75,6 @@ class Command(click.Command):
         super().format_epilog(ctx, formatter)
 
 
-SelectingCommand = Command
-
-
 class Group(Command, click.Group):
     """A group that lists its commands in the order of their definition."""
 

@@ -45,7 +45,7 @@ from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp
 from cp.write.review import Reviewer, write_resources
 from cp.write.writer import Origin
-from mesh.documents.codec import to_kubernetes
+from mesh.documents.codec import to_kubernetes, without_nulls
 from mesh.kinds.mesh import MESH
 from mesh.naming import parse_kri
 from mesh.policy.inspection.telemetry_backends import with_status
@@ -57,6 +57,8 @@ from mesh.view import View
 from raftmesh_api.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
 from raftmesh_api.transport.limits import REASON_BYTES_MAX
 
+# Kong's provider sends null for each list of a role or binding that its user has not set.
+_TERRAFORM = "speakeasy-sdk/terraform"
 RETRIEVE = "Could not retrieve a resource"
 _PATHS = ("/meshes/{mesh}/{plural}/{name}", "/{plural}/{name}")
 _MANIFEST = obj({"apiVersion": TEXT, "kind": TEXT, "metadata": ANYTHING})
@@ -138,7 +140,10 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
         )
     origin = origin_of(request, context)
     await context.resources.check_with_view(lambda view: check_target(view, context.config, key, allowed))
-    operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
+    document = await read_object(request)
+    if kind.name.startswith("AccessRole") and request.headers.get("User-Agent", "").startswith(_TERRAFORM):
+        document = without_nulls(document)
+    operation = PutOp(document, kind.name, key.mesh or None, key.name, expectation(request))
     write = parse_write(request, context, [operation], origin)
     written = await write_resources(context.resources, context.services.get(Reviewer), write)
     return json_response(

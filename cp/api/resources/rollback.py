@@ -34,6 +34,7 @@ from cp.http_errors import Problem, bad_parameter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from cp.write.review import Reviewer
+from mesh.admission.mistakes import may_have_mistakes
 from mesh.documents.codec import to_document
 from mesh.documents.label_selectors import EVERYTHING, parse_selector
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
@@ -180,6 +181,9 @@ async def _restore(
 
 def _selection(request: web.Request) -> Selection:
     query = request.query
+    for name in ("labels", "name", "mesh"):
+        if query.get(name) == "":  # it would select everything
+            raise bad_parameter(name, "must not be empty; give a value, or omit it")
     if "type" in query and query["type"] not in KINDS:
         raise bad_parameter("type", f"unknown kind {query['type'][:60]!r}")
     try:
@@ -196,4 +200,5 @@ def _operation(key: ResourceKey, old: Resource | None, present: Resource | None)
     # The policies that a new mesh gets by default may have been changed or deleted before. The flag also
     # lets a policy come back that proxies cannot enforce.
     initial_policies = key.kind not in ("Mesh", *unenforced.KINDS)
-    return Put(to_document(old), version, initial_policies)
+    document = to_document(old)
+    return Put(document, version, initial_policies, lenient=may_have_mistakes(document))

@@ -41,13 +41,19 @@ from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.identity.views import view_of
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import warn
-from raftmesh.cli.parameters import output_option, reason_option
+from raftmesh.cli.parameters import Parsed, output_option, reason_option
 from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.client.client import Client
 from raftmesh.client.errors import NotFound
 from raftmesh_api.transactions import Delete, Operation, Put, Written
 from raftmesh_api.zones import GET_GLOBAL_LINK
+
+
+def _parse_server(text: str) -> str:
+    if not text:
+        raise ValueError("must name a service; omit it to allow the calls to all services")
+    return text
 
 
 @command("allow")
@@ -59,6 +65,7 @@ from raftmesh_api.zones import GET_GLOBAL_LINK
 @click.option(
     "--to",
     "server",
+    type=Parsed("service", _parse_server, None),
     metavar="SERVICE",
     help="the called service, Deployment or [MeshExternalService/]NAME (default: all)",
 )
@@ -91,9 +98,6 @@ def allow(
         raise click.UsageError(
             f"SERVICE[@ZONE]: only {ACCOUNT_PREFIX} may precede the name; use {service.rpartition('/')[2]}"
         )
-    # An unset shell variable must not open all services.
-    if server == "":
-        raise click.UsageError("--to: must name a service; omit it to allow the calls to all services")
     client = connection.client()
     try:
         grant = _resolve(client, mesh=mesh, caller=caller, server=server or "", remove=remove)

@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
 from raftmesh.cli.output import pluralize, render, show
@@ -38,7 +38,7 @@ _HEAD = {
 }
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="TYPE",

@@ -17,7 +17,7 @@ from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.access.issued_tokens import show_tokens
-from raftmesh.cli.command import SelectingCommand, command
+from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
@@ -99,7 +99,7 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
     )
 
 
-@command(cls=SelectingCommand)
+@command()
 @click.argument(
     "kind_name",
     metavar="TYPE",

@@ -67,7 +67,7 @@ def test_a_zone_ingress_gets_the_default_port_unless_it_sets_one(given: str, por
 
 def test_the_error_lists_all_missing_template_variables() -> None:
     with pytest.raises(BadInput, match="a, b"):
-        render_template("{{ b }} {{a}} {{ c }}", {"c": "x"})
+        render_template("{{ b }} {{a}} {{ c }}", {"a": "", "c": "x"})
 
 
 @pytest.mark.parametrize("pair", ["novalue", "=x"])

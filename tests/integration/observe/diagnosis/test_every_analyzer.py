@@ -217,11 +217,6 @@ EXAMPLES = {
         "'from' field is deprecated",
         policy("MeshTimeout", "p", from_=mesh_timeout("p")["spec"]["to"]),
     ),
-    "check_unknown_fields": Example(
-        "unknown-field",
-        "idelTimeout: unknown field",
-        to_all("MeshTimeout", connectionTimeout="1s", idelTimeout="1s"),
-    ),
     "check_removed_forms": Example(
         "deprecated",
         "Kuma 3.0 does not have",

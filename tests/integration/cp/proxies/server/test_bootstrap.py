@@ -287,6 +287,7 @@ async def test_an_invalid_dataplane_returns_422_with_the_invalid_fields(settings
         ({"dataplaneResource": "", "name": ""}, "name: cannot be empty"),
         ({"features": 7}, r"features"),
         ({"name": "other"}, "name"),
+        ({"dataplaneResource": json.dumps(DATAPLANE | {"lables": {}})}, "did you mean labels?"),
     ],
 )
 async def test_invalid_bootstrap_requests_return_422_with_the_reason(
