@@ -84,6 +84,14 @@ async def test_custom_resources_sync_to_the_store_in_any_order_and_get_a_validat
     await cp.until_problems()
 
 
+async def test_a_mesh_from_kubernetes_replaces_the_initial_identity(scene: Scene) -> None:
+    cp = await scene.start(KUMA_DEFAULTS_MTLS="true")
+    await cp.until_has("MeshTrust", "default", "main")
+    await scene.apply(custom("Mesh", "default", meshServices={"mode": "Exclusive"}))
+    await cp.until_lacks("MeshIdentity", "default", "main")
+    assert cp.stored("MeshTrust", "default", "main") is None
+
+
 async def test_rest_api_cannot_modify_resources_that_are_sourced_from_kubernetes(scene: Scene) -> None:
     key = secret("key", b"one", {"kuma.io/mesh": scene.mesh})
     key["metadata"]["namespace"] = scene.system

@@ -1,5 +1,7 @@
 """The mesh of a new cluster has mTLS, until a user writes something in its place."""
 
+from pathlib import Path
+
 import pytest
 
 from chaos.builders import Json, dataplane, mesh, policy
@@ -88,10 +90,15 @@ async def test_an_identity_that_a_user_relies_on_stays(make_api: ApiFactory, cli
     assert (issuer(api), domains(api)) == ("MeshIdentity", before)
 
 
-async def test_the_documents_of_another_cluster_bring_their_trust_domain(make_api: ApiFactory) -> None:
+async def test_an_export_brings_mtls_and_its_trust_domain(
+    make_api: ApiFactory, cli: Cli, tmp_path: Path
+) -> None:
     source, target = await new_zone(make_api), await new_zone(make_api)
-    await write(target, (await source.get("/meshes/default")).json, (await source.get(IDENTITY)).json)
-    await eventually(lambda: domains(target) == domains(source))
+    assert (await cli("mesh", "allow", "web", api=source)).status == 0
+    (tmp_path / "export.yaml").write_text((await cli("export", "--profile=no-dataplanes", api=source)).out)
+    ran = await cli("apply", "-f", str(tmp_path / "export.yaml"), api=target)
+    assert ran.status == 0, ran.err
+    await eventually(lambda: domains(target) == domains(source), within_s=REACTION_S)
     assert issuer(target) == "MeshIdentity"
 
 
