@@ -45,6 +45,7 @@ class Feature(Gate):
     """
 
     FAULT_HEADERS = 6, "limiting a fault to requests with a header"
+    HOST_IDENTITIES = 7, "choosing the identity of a host with several services"
     INITIAL_POLICIES_LAST = 7, "the precedence of all other policies over the initial ones"
     RESOLVED_WILDCARDS = 7, "resolving the wildcard and portless domains of a MeshPassthrough"
 

@@ -26,6 +26,8 @@ CANARY = "raftmesh.io/canary"  # on what a canary creates
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
 so each new leader waits for the whole grace period, by a monotonic clock."""
+# On a Dataplane with several services: the one after which its identity is named.
+IDENTITY_SERVICE = "raftmesh.io/identity-service"
 PROXYLESS = "raftmesh.io/proxyless"
 """Is "true" on a Dataplane whose gRPC application has no Envoy, and on a Mesh that admits such workloads (ADR 131)."""
 BINDING = "raftmesh.io/binding"

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from mesh.proxies import initial_identity, mtls_rollout
 from mesh.reader import Reader
-from mesh.records import CHARGED_POLICIES, IDENTITY_ARRIVALS, MTLS_STEP
+from mesh.records import CHARGED_POLICIES, HOST_IDENTITIES, IDENTITY_ARRIVALS, MTLS_STEP
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -109,8 +109,9 @@ def replace_initial_identity(draft: Draft, before: Reader, written: Resource) ->
 
 def _delete_with_mesh(draft: Draft, mesh: Resource) -> None:
     draft.delete_contents(mesh.name)
-    if IDENTITY_ARRIVALS.stored(draft.view, mesh.name) is not None:
-        draft.delete(IDENTITY_ARRIVALS.key(mesh.name))
+    for record in (IDENTITY_ARRIVALS, HOST_IDENTITIES):
+        if record.stored(draft.view, mesh.name) is not None:
+            draft.delete(record.key(mesh.name))
     for suffix in CHARGED_POLICIES.suffixes(draft.view):
         if suffix.rpartition(".")[0] == mesh.name:
             draft.delete(CHARGED_POLICIES.key(suffix))

@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from mesh.admission import kuma_versions, labels, sizes
+from mesh.admission import host_identities, kuma_versions, labels, sizes
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.inbound_state import with_probed_states
 from mesh.admission.labels import ControlPlane
@@ -100,8 +100,11 @@ def admit_document(
         resource = _with_kuma_version(resource, previous, control_plane)
     if MESH.owns(resource) and previous is not None:
         resource = _with_protocol_selection(resource, previous, before)
+    if DATAPLANE.owns(resource):
+        resource = host_identities.with_identity_service(before, resource, previous, is_registration=own)
     try:
         errors = list(_name_errors(decoded, control_plane))
+        errors += host_identities.label_errors(reader, decoded) if DATAPLANE.owns(decoded) else ()
         errors += () if is_labelled else labels.check(decoded, control_plane)
     except BadRequest as refused:
         return AdmissionResult(resource=resource, previous=previous, refusal=refused.detail, step="request")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import secrets
 
+from mesh.admission.host_identities import identity_service
 from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
@@ -146,7 +147,7 @@ def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) 
         "Namespace": dataplane.namespace,
         "ServiceAccount": labels.get(SERVICE_ACCOUNT, ""),
         "Workload": labels.get(WORKLOAD, ""),
-        "Service": next(iter(services_of(dataplane)), ""),
+        "Service": identity_service(dataplane),
     }
     path = go_templates.parse(template).render(fields, labels)
     uri = f"spiffe://{fields['TrustDomain']}{path}"

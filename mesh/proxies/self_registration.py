@@ -20,6 +20,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import (
     ENV,
     ENVOY_ZONE,
+    IDENTITY_SERVICE,
     MESH,
     ORIGIN,
     PROTOCOL_TAG,
@@ -86,7 +87,7 @@ LABELS: Mapping[str, Rule] = MappingProxyType(
         (ORIGIN, ZONE, ENVOY_ZONE, MESH, ENV, PROXY_TYPE, ZONE_INGRESS_LISTENER, ZONE_EGRESS_LISTENER),
         Rule.CONTROL_PLANE,
     )
-    | {PROXYLESS: Rule.PROXY}
+    | {PROXYLESS: Rule.PROXY, IDENTITY_SERVICE: Rule.PROXY}
 )
 """The labels that need no token: the write replaces or refuses other values than the control plane's, unless the proxy
 sets them."""

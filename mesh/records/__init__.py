@@ -115,6 +115,8 @@ MTLS_SKIPPED = Record("mtls-skipped.", str)
 ROLLOUT_RUNS = Record("rollouts.", RolloutRuns, unreadable=None, cached=32)
 # By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
 IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
+# By mesh: the identity services of hosts that have several services (mesh/admission/host_identities.py).
+HOST_IDENTITIES = Record("host-identities.", dict[str, str], unreadable=None, cached=32)
 # By MESH.HASH, with a hash of the owner (cp/write/enforcement/budgets.py).
 CHARGED_POLICIES = Record("charged-policies.", ChargedPolicies)
 # By a hash of the workload: its learned destinations, which its proxies load at startup (mesh/records/loading.py).
