@@ -52,7 +52,9 @@ def service_of_newcomer(reader: Reader, dataplane: Resource[Dataplane]) -> str:
             return recorded[names]
     if (workload := dataplane.labels.get(WORKLOAD, "")) in services:
         return workload
-    return next((service for service in services if f"{dataplane.name}-".startswith(f"{service}-")), services[0])
+    return next(
+        (service for service in services if f"{dataplane.name}-".startswith(f"{service}-")), services[0]
+    )
 
 
 def with_identity_service(
@@ -62,7 +64,9 @@ def with_identity_service(
     if IDENTITY_SERVICE in dataplane.labels or not has_choice(dataplane):
         return dataplane
     # A user's document keeps Kuma's labels where the choice has no effect.
-    if not Feature.HOST_IDENTITIES.is_enabled(reader) or not (is_registration or _is_used(reader, dataplane.mesh)):
+    if not Feature.HOST_IDENTITIES.is_enabled(reader) or not (
+        is_registration or _is_used(reader, dataplane.mesh)
+    ):
         return dataplane
     chosen = identity_service(previous) if previous is not None else ""
     if chosen not in dataplane.spec.services:
@@ -76,7 +80,9 @@ def label_errors(reader: Reader | None, dataplane: Resource[Dataplane]) -> Itera
     if chosen is None:
         return
     if chosen not in dataplane.spec.services:
-        yield FieldError(field, "must be the kuma.io/service of one of the inbounds; correct it, or remove it")
+        yield FieldError(
+            field, "must be the kuma.io/service of one of the inbounds; correct it, or remove it"
+        )
     elif reader is not None and (refusal := Feature.HOST_IDENTITIES.refusal(reader)):
         yield FieldError(field, refusal)
 

@@ -4,7 +4,13 @@ from collections.abc import Iterator
 
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
-from mesh.admission.host_identities import declared_services, has_choice, host_entry, identity_service, service_of_newcomer
+from mesh.admission.host_identities import (
+    declared_services,
+    has_choice,
+    host_entry,
+    identity_service,
+    service_of_newcomer,
+)
 from mesh.records import HOST_IDENTITIES
 from mesh.resource import IDENTITY_SERVICE, ResourceKey
 from mesh.transactions import put_of, require_unchanged

@@ -32,7 +32,8 @@ sync mesh/ --reason "commit 4f2a9c1"  # write what changed in a folder, and dele
 sync mesh/ --check  # in CI: fail if the control plane differs from the folder
 delete -f timeout.yaml  # all resources of a file, or none
 delete meshtimeout slow --reason "not needed"  # delete it, and record why
-export --profile all -a > all.yaml  # everything, with secrets
+export > mesh.yaml  # meshes and policies, without secrets
+export --profile all --include-secrets > all.yaml  # everything, with all keys
 history  # the latest changes by users
 history meshtimeout slow  # who changed it, when and why
 history --all -o jsonl --since 42 --follow  # the audit log, as a stream

@@ -14,6 +14,7 @@ import click
 import msgspec
 
 from mesh.documents.codec import to_document
+from mesh.policy.initial import is_default_policy
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource
 from raftmesh.cli.command import command
@@ -135,7 +136,11 @@ def _write_changes(
     )
     unchanged = {result.key: result for result in planned.results if result.outcome == "unchanged"}
     # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
-    needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
+    kept = {key for key in unchanged if key[0] not in INSIGHT_OF_KIND}
+    # So is an initial policy of a changed Mesh, which could otherwise delete it.
+    meshes = {name for (kind, _, name), _ in keyed if kind == "Mesh" and (kind, "", name) not in unchanged}
+    kept -= {key for key in kept if key[1] in meshes and is_default_policy(*key)}
+    needed = [operation for key, operation in keyed if key not in kept]
     done = safeguards.transact(client, needed, planned, reason) if needed else Written(planned.index, ())
     written = {result.key: result for result in done.results}
     return msgspec.structs.replace(

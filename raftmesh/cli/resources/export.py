@@ -1,4 +1,4 @@
-"""`raftmesh export`: all resources as documents that can be applied again, with kumactl's profiles.
+"""`raftmesh export`: resources as documents that can be applied again, by default or with kumactl's profiles.
 
 All lists are read at one log index, so the export is a consistent state, and `--at` exports a past one.
 Meshes come first, and create no initial policies, which the export contains; then their secrets. What could
@@ -11,7 +11,7 @@ CA of a mesh instead of one that the zone generated (`builtin` becomes `provided
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import click
@@ -20,19 +20,29 @@ from mesh.documents.codec import decode, to_kubernetes
 from mesh.documents.ownership import SOURCE_KIND, without_source
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.proxies.pods import MANAGER
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.redaction import HIDDEN, may_hold_keys, secret_references
 from mesh.registry import KINDS, Kind
 from mesh.resource import MANAGED_BY, ORIGIN
+from mesh.wording import some_of
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import Progress, render
+from raftmesh.cli.names import describe_key
+from raftmesh.cli.output import Progress, pluralize, render, warn
 from raftmesh.cli.parameters import at_option
 from raftmesh.cli.resources.get import resource_yaml
+from raftmesh.cli.resources.inline_credentials import hidden_paths, without_credentials
+from raftmesh.cli.resources.own_resources import own_resources
+from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client
 from raftmesh_api.headers import INDEX_HEADER
+from raftmesh_api.zones import GET_GLOBAL_LINK
 
 Document = dict[str, Any]
-PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")
+OWN = "own"
+GAPS_NAMED_MAX = 20
+PROFILES = (OWN, "all", "federation", "federation-with-policies", "no-dataplanes")
 FORMATS = ("universal", "kubernetes")
 _FEDERATION = ("federation", "federation-with-policies")
 # Each control plane has its own CAs; importing another's would break its TLS.
@@ -61,12 +71,23 @@ class Chosen(NamedTuple):
 
 
 @command()
-@click.option("-p", "--profile", default="federation", metavar="PROFILE", help=f"of {', '.join(PROFILES)}")
+@click.option(
+    "-p",
+    "--profile",
+    default=OWN,
+    metavar="PROFILE",
+    help=f"of {', '.join(PROFILES)}; the federation profiles include all Secrets and signing keys",
+)
 @click.option(
     "-f", "--format", "form", default="universal", metavar="FORMAT", help=f"of {', '.join(FORMATS)}"
 )
 @click.option(
-    "-a", "--include-admin", is_flag=True, help="include secrets; the federation profiles always do"
+    "-a",
+    "--include-secrets",
+    "--include-admin",
+    "include_secrets",
+    is_flag=True,
+    help="include Secrets, the keys of CAs and tokens, and the credentials in policies",
 )
 @click.option(
     "-n",
@@ -77,24 +98,74 @@ class Chosen(NamedTuple):
 @at_option
 @connection_options
 def export(
-    profile: str, form: str, include_admin: bool, system_namespace: str, at: str, connection: Connection
+    profile: str, form: str, include_secrets: bool, system_namespace: str, at: str, connection: Connection
 ) -> None:
-    """Print all resources, so that they can be applied again."""
+    """Print the resources that users have written, without secrets.
+
+    Applied to an empty cluster, the output gives the same policies. The command fails if it had to leave a part out.
+    """
     for name, value, allowed in (("profile", profile, PROFILES), ("format", form, FORMATS)):
         if value not in allowed:
             raise CommandError(f'invalid {name}: "{value}". Allowed: {", ".join(allowed)}')
     client = connection.client()
-    print(_header(client.call("GET", "/").body))
-    chosen = choose(client.call("GET", "/_resources").body, profile, include_admin)
-    if chosen.unknown:
-        warning = f"not exported, since this command does not know the types: {', '.join(chosen.unknown)}"
-        print(f"# {warning}")
-        print(f"WARNING: {warning}", file=sys.stderr)
-    documents = read(client, chosen.kinds, at)
+    header = _header(client.call("GET", "/").body)
+    chosen = choose(client.call("GET", "/_resources").body, profile, include_secrets)
+    documents = _read_own(client, chosen.kinds, at) if profile == OWN else read(client, chosen.kinds, at)
     if form == "kubernetes":
         documents = [resource for resource in documents if not _is_derived(resource)]
-    for document in arrange_documents(documents, profile):
+    documents = arrange_documents(documents, profile)
+    has_secrets = include_secrets or profile in _FEDERATION
+    if has_secrets:
+        warn("this export has the cluster's keys; whoever reads it can act as any service or administrator")
+    else:
+        documents = [_without_secrets(document) for document in documents]
+    print(header)
+    for document in documents:
         sys.stdout.write(f"---\n{_text(document, form, system_namespace)}")
+    _check_complete(documents, chosen.unknown, has_secrets=has_secrets)
+
+
+def _read_own(client: Client, kinds: Sequence[Kind], at: str) -> list[Document]:
+    insights = [KINDS[INSIGHT_OF_KIND[kind.name]] for kind in kinds if kind.name in INSIGHT_OF_KIND]
+    documents, copies = own_resources(read(client, [*kinds, *insights], at), client.request(GET_GLOBAL_LINK))
+    if copies:
+        warn(
+            f"left out {pluralize(copies, 'copy', 'copies')} from other clusters; export the originals there"
+        )
+    return documents
+
+
+def _without_secrets(document: Document) -> Document:
+    """Return a resource without inline credentials, and say which omitted Secrets it needs."""
+    references = secret_references(decode(document)) if may_hold_keys(document["type"]) else ()
+    if names := sorted({name for _, name in references}):
+        warn(f"{describe_key(key_of(document))} needs Secrets that are not exported: {', '.join(names)}")
+        if document["type"] == "Mesh" and document.get("mtls"):
+            # The mesh must exist before its Secrets can be written. Until then, its proxies get no certificates.
+            document = document | {"mtls": document["mtls"] | {"skipValidation": True}}
+    return without_credentials(document)
+
+
+def _check_complete(documents: Iterable[Document], unknown: Sequence[str], *, has_secrets: bool) -> None:
+    """Raise CommandError if the export lacks a value or a kind, so that it would not give the same resources."""
+    gaps = [
+        f"{describe_key(key_of(document))}: {path}"
+        for document in documents
+        for path in hidden_paths(document)
+    ]
+    if gaps:
+        remedy = "export as a user who may change them"
+        if not has_secrets:
+            remedy = f"move them to Secrets, or add --include-secrets and {remedy}"
+        raise CommandError(
+            f"the export is incomplete, because these values may be credentials, and are {HIDDEN}: "
+            f"{some_of(gaps, GAPS_NAMED_MAX)}. To get a file that can be applied, {remedy}"
+        )
+    if unknown:
+        raise CommandError(
+            f"the export is incomplete, because this command does not know the types {', '.join(unknown)}; "
+            "use the control plane's own release, or `raftmesh migrate kuma` for Kuma"
+        )
 
 
 def _header(index: Any) -> str:
@@ -105,7 +176,7 @@ def _header(index: Any) -> str:
     return "# " + ", ".join(f"{name}: {index.get(key, '')}" for name, key in names.items())
 
 
-def choose(resources: Any, profile: str, include_admin: bool) -> Chosen:
+def choose(resources: Any, profile: str, include_secrets: bool) -> Chosen:
     """Return the kinds of a profile, by what the control plane serves (`/_resources`)."""
     served = served_kinds(resources)
     if served is None:
@@ -115,18 +186,18 @@ def choose(resources: Any, profile: str, include_admin: bool) -> Chosen:
         kind = KINDS.get(entry["name"])
         if kind is None:
             unknown.append(str(entry["name"]))
-        elif not kind.read_only and _is_in(profile, kind, entry, include_admin):
+        elif not kind.read_only and _is_in(profile, kind, entry, include_secrets):
             kinds.append(kind)
     return Chosen(sorted(kinds, key=lambda kind: (_ORDER.get(kind.name, _REST), kind.name)), unknown)
 
 
-def _is_in(profile: str, kind: Kind, served: Mapping[str, Any], include_admin: bool) -> bool:
+def _is_in(profile: str, kind: Kind, served: Mapping[str, Any], include_secrets: bool) -> bool:
     if profile in _FEDERATION:
         with_policies = profile == "federation-with-policies"
         return bool(served.get("includeInFederation")) and (with_policies or not kind.is_policy)
-    if kind.admin_only and not include_admin:
+    if kind.admin_only and not include_secrets:
         return False
-    return profile == "all" or kind.name != "Dataplane"
+    return profile != "no-dataplanes" or kind.name != "Dataplane"
 
 
 def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:

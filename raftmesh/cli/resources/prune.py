@@ -104,19 +104,18 @@ def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKe
         key_of(document): document
         for kind in kinds
         for document in _readable(client, kind, None, labels, index)
-        if not _is_copy(document, link.zone, is_federated=bool(link.by))
+        if not label_of(document, SOURCE_KIND)
+        and not is_of_other_cluster(document, link.zone, is_federated=bool(link.by))
     }
 
 
-def _is_copy(document: Document, zone: str, *, is_federated: bool) -> bool:
-    """Return whether a resource was synced from another cluster or from Kubernetes.
+def is_of_other_cluster(document: Document, zone: str, *, is_federated: bool) -> bool:
+    """Return whether a resource was synced from Global or from another zone.
 
     Args:
         zone: This control plane's zone.
         is_federated: Whether this control plane is connected to a Global.
     """
-    if label_of(document, SOURCE_KIND):
-        return True
     origin, name = label_of(document, ORIGIN), document["name"]
     if origin != "zone":
         return origin == "global" and is_federated

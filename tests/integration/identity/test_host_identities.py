@@ -20,9 +20,17 @@ async def _mesh(api: Api, cli: Cli) -> None:
 
 
 def host(name: str, *services: str, labels: dict[str, str] | None = None) -> dict:
-    inbounds = [{"port": 8000 + n, "tags": {"kuma.io/service": service}} for n, service in enumerate(services)]
+    inbounds = [
+        {"port": 8000 + n, "tags": {"kuma.io/service": service}} for n, service in enumerate(services)
+    ]
     networking = {"address": "10.0.0.1", "inbound": inbounds}
-    return {"type": "Dataplane", "mesh": "default", "name": name, "labels": labels or {}, "networking": networking}
+    return {
+        "type": "Dataplane",
+        "mesh": "default",
+        "name": name,
+        "labels": labels or {},
+        "networking": networking,
+    }
 
 
 async def named(api: Api, name: str, *services: str, labels: dict[str, str] | None = None) -> str:
@@ -63,7 +71,11 @@ async def test_hosts_from_before_the_upgrade_and_their_successors_keep_their_ide
     assert await named(api, "app-3", "app") == "app"
     await set_version(api, 7)
     await leave(api, "app-1", entries=1)
-    assert await named(api, "app-1", "app", "agent") == await named(api, "app-1", "app", "agent", "aaa") == "agent"
+    assert (
+        await named(api, "app-1", "app", "agent")
+        == await named(api, "app-1", "app", "agent", "aaa")
+        == "agent"
+    )
     assert await named(api, "app-2", "app", "agent") == "agent"
     assert await named(api, "app-3", "app", "agent") == "app"
     await leave(api, "app-3", entries=2)
@@ -72,5 +84,7 @@ async def test_hosts_from_before_the_upgrade_and_their_successors_keep_their_ide
 
 async def test_the_label_chooses_among_the_services_of_the_host_only(api: Api) -> None:
     assert await named(api, "h1", "app", "db", labels={IDENTITY_SERVICE: "db"}) == "db"
-    refused = await api.put("/meshes/default/dataplanes/h1", host("h1", "app", labels={IDENTITY_SERVICE: "db"}))
+    refused = await api.put(
+        "/meshes/default/dataplanes/h1", host("h1", "app", labels={IDENTITY_SERVICE: "db"})
+    )
     assert (refused.status, IDENTITY_SERVICE in refused.text) == (400, True)

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import base64
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from chaos import builders
+from cp.pki.certificates.x509 import new_ca
 from tests.support.cli.resources.export import DOCUMENTS, KEY
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
@@ -34,7 +38,7 @@ async def test_export_round_trips_through_an_empty_cluster(
     source: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path
 ) -> None:
     exported = await cli("export", "--profile", "all", "-a", api=source)
-    assert (exported.status, exported.err) == (0, "")
+    assert (exported.status, "has the cluster's keys" in exported.err) == (0, True)
     assert exported.out.startswith("# Product: Kuma, Version: 2.14.3, Hostname: ")
     file = tmp_path / "all.yaml"
     file.write_text(exported.out)
@@ -80,7 +84,7 @@ async def test_each_profile_exports_its_own_set_of_kinds(source: Api, cli: Cli) 
     async def kinds(*flags: str) -> set[str]:
         return {each["type"] for each in timeless((await cli("export", *flags, api=source)).out)}
 
-    assert await kinds() == {"Mesh", "Secret", "GlobalSecret", "MeshExternalService"}
+    assert await kinds("--profile=federation") == {"Mesh", "Secret", "GlobalSecret", "MeshExternalService"}
     everything = await kinds("--profile=all")
     assert {"Mesh", "Dataplane", "MeshTimeout", "MeshRetry"} <= everything
     assert not everything & {"Secret", "GlobalSecret", "MeshInsight", "DataplaneInsight"}
@@ -115,3 +119,56 @@ async def test_an_export_in_kubernetes_format_can_be_applied(
 async def test_an_invalid_flag_value_is_rejected(source: Api, cli: Cli, flags: tuple[str, str]) -> None:
     ran = await cli("export", *flags, api=source)
     assert (ran.status, ran.err.startswith(f'Error: invalid {flags[0][2:]}: "{flags[1]}"')) == (1, True)
+
+
+def route(header: str, value: str) -> dict[str, Any]:
+    modifier = {
+        "type": "RequestHeaderModifier",
+        "requestHeaderModifier": {"set": [{"name": header, "value": value}]},
+    }
+    rule = {"matches": [{"path": {"type": "PathPrefix", "value": "/"}}], "default": {"filters": [modifier]}}
+    to = {"targetRef": {"kind": "MeshService", "name": "web"}, "rules": [rule]}
+    return {"type": "MeshHTTPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
+
+
+async def test_a_plain_export_has_the_policies_and_no_secret(source: Api, cli: Cli) -> None:
+    assert (await source.call("POST", "/transactions", [route("x-track", "canary")])).status == 200
+    exported = await cli("export", api=source)
+    assert (exported.status, exported.err) == (0, "")
+    kinds = {each["type"] for each in timeless(exported.out)}
+    assert {"Mesh", "MeshTimeout", "MeshHTTPRoute", "Dataplane", "MeshExternalService"} <= kinds
+    assert KEY not in exported.out and "value: canary" in exported.out
+
+
+@pytest.mark.parametrize("flags", [(), ("--profile", "all"), ("--format", "kubernetes")])
+async def test_an_inline_credential_is_exported_only_on_request(
+    source: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path, flags: tuple[str, ...]
+) -> None:
+    await source.call("POST", "/transactions", [route("authorization", "hunter2")])
+    exported = await cli("export", *flags, api=source)
+    assert exported.status == 1 and "hunter2" not in exported.out + exported.err
+    assert 'MeshHTTPRoute "r"' in exported.err and "--include-secrets" in exported.err
+    (file := tmp_path / "export.yaml").write_text(exported.out)
+    assert (await cli("apply", "-f", str(file), api=await make_api())).status == 1
+    complete = await cli("export", *flags, "--include-secrets", api=source)
+    assert complete.status == 0 and "hunter2" in complete.out
+
+
+async def test_a_mesh_whose_ca_is_in_omitted_secrets_is_named_and_can_be_applied(
+    api: Api, make_api: ApiFactory, cli: Cli, tmp_path: Path
+) -> None:
+    await api.mesh("m")
+    pair = new_ca("m", time.time(), 3600)
+    ca = {"cert": pair.certificate, "key": pair.key}
+    conf = {"cert": {"secret": "cert"}, "key": {"secret": "key"}}
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "provided", "conf": conf}]}
+    secrets = [builders.secret(name, base64.b64encode(pem).decode(), mesh="m") for name, pem in ca.items()]
+    written = await api.call("POST", "/transactions", [*secrets, {"type": "Mesh", "name": "m", "mtls": mtls}])
+    assert written.status == 200, written.text
+    exported = await cli("export", api=api)
+    assert (exported.status, exported.err) == (
+        0,
+        'Warning: Mesh "m" needs Secrets that are not exported: cert, key\n',
+    )
+    (file := tmp_path / "export.yaml").write_text(exported.out)
+    assert (await cli("apply", "-f", str(file), api=await make_api())).status == 0
