@@ -329,10 +329,13 @@ CODES: dict[str, Code] = {
         "warning",
         "gateways accept every client; restrict them with routes or a firewall, or deny the gateway at the services",
     ),
-    "denial-in-permissive-mode": Code("warning", "use strict mode when all clients have a proxy"),
+    "denial-in-permissive-mode": Code(
+        "warning",
+        "make the port strict with `raftmesh mesh tls strict`, or select only other proxies in the denial",
+    ),
     "denial-of-external-service": Code(
         "warning",
-        "use a Dataplane with a ZoneEgress listener as the egress, which enforces permissions, or set "
+        "let its callers use a Dataplane with a ZoneEgress listener, which enforces permissions, or set "
         "routing.defaultForbidMeshExternalServiceAccess",
     ),
     "denial-by-label": Code(

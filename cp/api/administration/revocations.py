@@ -47,6 +47,7 @@ from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
+from mesh.proxies.coverage import has_mtls
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
@@ -118,7 +119,7 @@ async def _cascade_revocation(
     obtained = _obtained(asked, keys, view)
     covered = _with_revocation(asked, Revocations(), context.live.clock.latest())
     covered = covered.with_ids(token.id for token in obtained)
-    meshes = {keys.mesh, *(token.mesh for token in obtained)}
+    meshes = {own.mesh for own in (keys, *map(keys_of, obtained)) if own != USER}
     ended = await until_refused(context, commits, covered, meshes)
     for instance, _ in ended:
         audit_request(request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name)
@@ -132,7 +133,8 @@ async def _cascade_revocation(
     warnings += _remaining_silences(context, users)
     # The local token has the administrator's name, too, and may have written nearly everything.
     warnings += await _remaining_resources(request, context, commits, users - {ADMIN.name})
-    return RevokedTokens(warnings, issued, [f"{instance.mesh}/{instance.name}" for instance, _ in ended])
+    instances = [f"{instance.mesh}/{instance.name}" for instance, _ in ended if has_mtls(view, instance.mesh)]
+    return RevokedTokens(warnings, issued, instances)
 
 
 def _named(asked: TokenRevocation, keys: Keys, view: View) -> list[IssuedToken]:
@@ -303,9 +305,11 @@ def _remaining_tokens(tokens: Sequence[IssuedToken]) -> Iterator[str]:
 
 def _remaining_instances(writer: ListWriter, ended: Sequence[Holder]) -> Iterator[str]:
     view = writer.context.live.view
+    names_by_gap: dict[str, list[str]] = {}
     for instance, insight in ended:
-        dataplane = DATAPLANE.get(view, insight.mesh, insight.name)
-        yield from (f"{instance.name}: {gap}" for gap in enforcement_warnings(view, instance.mesh, dataplane))
+        for gap in enforcement_warnings(view, instance.mesh, DATAPLANE.get(view, insight.mesh, insight.name)):
+            names_by_gap.setdefault(gap, []).append(instance.name)
+    yield from (f"{some_of(names, _NAMES_SHOWN)}: {gap}" for gap, names in names_by_gap.items())
     if ended and writer.is_federated:
         yield (
             "other zones refuse these instances only if Global is connected now, and they still had a Dataplane; "

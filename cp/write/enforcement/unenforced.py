@@ -116,7 +116,7 @@ def _opened_by_proxy(before: AnalysisContext, after: AnalysisContext, dataplane:
 
 def _in_use(view: Reader, policy: Resource, found: Iterator[Gap]) -> Iterator[Gap]:
     """Leave out the lack of mTLS in a mesh without proxies, which is still being set up."""
-    return (gap for gap in found if gap.code != WITHOUT_MTLS or view.count("Dataplane", policy.mesh))
+    return (gap for gap in found if gap.code != WITHOUT_MTLS or DATAPLANE.list(view, policy.mesh))
 
 
 def _denials(context: AnalysisContext, mesh: str) -> list[Resource]:

@@ -19,6 +19,7 @@ from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.proxy_state import stopped_ports
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.kinds.proxies.pods import is_pod, readable_name
+from mesh.kinds.security.revoked_certificates import revoked_certificates
 from mesh.kinds.security.revoked_instances import revoked_instances
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
@@ -393,7 +394,10 @@ def _denied(symptom: Symptom) -> ProbableCause:
             detail += f"; {named(policy)} names {typo}{did_you_mean(typo, [caller])}"
             covers.add(policy.key)
     # With permissions by tags, Envoy does not say that a revocation was the reason.
-    if not symptom.failure.policy and revoked_instances(evidence.view, mesh):
+    if not symptom.failure.policy and (
+        revoked_instances(evidence.view, mesh)
+        or any(entry.until_s for entry in revoked_certificates(evidence.view, mesh))
+    ):
         detail += "; the caller may also be a revoked instance, which no permission admits"
     suspects = evidence.of_policies([PERMISSION], symptom.servers or symptom.callers)
     if denying := [
