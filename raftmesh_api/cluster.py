@@ -220,7 +220,7 @@ class TakenSnapshot(Model, frozen=True):
     index: int
 
 
-class FinishedUpgrade(Model, frozen=True):
+class FinishedUpgrade(Model, frozen=True, omit_defaults=True):
     """The cluster version, which decides the features that replicas may use, before and after the request.
 
     Attributes:

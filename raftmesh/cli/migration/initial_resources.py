@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.admission.default_updates import without_retired
 from mesh.admission.defaults import default_documents, default_mesh, hostname_generators
 from mesh.admission.kuma_defaults import kuma_default_policies
 from mesh.documents.codec import DEFAULT_MESH, decode
@@ -67,7 +68,7 @@ def _spec(resource: Resource) -> Any:
         return msgspec.structs.replace(
             resource.spec, compatibility=None, mesh_services=None, protocol_selection=None
         )
-    return resource.spec
+    return without_retired(resource).spec if KINDS[resource.kind].is_policy else resource.spec
 
 
 def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bool:

@@ -7,6 +7,9 @@ import pytest_asyncio
 from aiohttp import web
 
 from chaos.waiting import eventually
+from mesh.features import version_record
+from mesh.transactions import put_of
+from raftstore.types import Txn
 from tests.support.policies.harness import Services
 
 pytestmark = [
@@ -53,9 +56,18 @@ async def test_a_mesh_wide_timeout_counts_although_its_name_sorts_after_the_init
     async def times_out():
         return (await mesh.request(mesh.ports.v1)).status == 504
 
+    async def succeeds():
+        return (await mesh.request(mesh.ports.v1)).status == 200
+
     mesh.apps["v1"].answer = slowly
     async with mesh.policy("MeshTimeout", for_all(requestTimeout="200ms"), name="request-timeout"):
         await eventually(times_out, "the timeout applies")
+
+        await mesh.store.submit(Txn((put_of(version_record(6)),)))
+        await eventually(succeeds, "the timeout waits for the end of an upgrade")
+        finished = await mesh.call("POST", "/cluster/finish-upgrade")
+        assert finished["effectivePolicies"] == ["MeshTimeout default/request-timeout"]
+        await eventually(times_out, "the timeout applies to the running proxy")
 
 
 async def test_a_retry_repeats_only_after_its_listed_status(mesh):

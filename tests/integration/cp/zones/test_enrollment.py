@@ -235,16 +235,21 @@ async def test_joining_replaces_unedited_default_policies_with_globals_and_keeps
     )
     await eventually(lambda: origins("MeshRetry") == {"global", "zone"}, within_s=REACTION_S)
 
-    # The edited one still overrides Global, and the zone warns about that.
+    # The edited one yields to a policy that a user writes on Global.
     await api.put("/meshes/default/dataplanes/web", dataplane("web") | {"labels": {"kuma.io/origin": "zone"}})
     spec = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"http": {"numRetries": 1}}}]}
     retry = {"type": "MeshRetry", "mesh": "default", "name": "fewer", "spec": spec}
     await on_global.put("/meshes/default/meshretries/fewer", retry)
 
-    async def is_warned() -> bool:
-        return "apply that default policy on Global" in (await cli("doctor", "--quiet", api=api)).out
+    async def retries() -> list[int]:
+        rules = (await api.get("/meshes/default/dataplanes/web/_rules")).json["rules"]
+        (of_kind,) = (rule for rule in rules if rule["type"] == "MeshRetry")
+        return [rule["conf"][0]["http"]["numRetries"] for rule in of_kind["toResourceRules"]]
 
-    await eventually(is_warned, within_s=REACTION_S)
+    async def is_in_force() -> bool:
+        return await retries() == [1]
+
+    await eventually(is_in_force, within_s=REACTION_S)
 
 
 async def test_removing_a_zone_revokes_its_tokens_and_keeps_its_trust_domain_reserved(
