@@ -39,6 +39,8 @@ WATCH_MESSAGES_BYTES_MAX = 16 * MIB
 
 # Users whose roles are cached; for others they are looked up at each request.
 ACCESS_USERS_MAX = 4_096
+# The decisions whether a user may change a resource that a worker remembers: some 10 MB.
+ACCESS_DECISIONS_MAX = 50_000
 # The users for whom a worker remembers which credentials to remove from messages.
 SCRUBBED_USERS_MAX = 128
 

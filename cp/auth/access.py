@@ -11,7 +11,7 @@ With either type, a user who has a built-in role, such as read-only, has exactly
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal
 
@@ -31,7 +31,7 @@ from cp.auth.users import (
     sees_mesh,
 )
 from cp.http_errors import Problem
-from cp.limits import ACCESS_USERS_MAX
+from cp.limits import ACCESS_DECISIONS_MAX, ACCESS_USERS_MAX
 from cp.runtime.settings.api_server import StaticAccess, Subjects
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import writes_need_role
@@ -152,6 +152,7 @@ class Access:
         self._reaches_pods = config.on_kubernetes or config.mode == "global"
         self._live = live
         self._rules: dict[User, Rules] = {}
+        self._decisions: dict[tuple[User, Hashable], bool] = {}
         if self._is_rbac:
             live.subscribe(self._follow)
 
@@ -349,6 +350,16 @@ class Access:
             return roles.may_everything(self._rules_of(user))
         return permits(self._static.admin_resources, user)
 
+    def remembered(self, user: User, question: Hashable, decide: Callable[[], bool]) -> bool:
+        """Return a costly decision about a user's rights, which is made again only after a role has changed."""
+        decisions = self._decisions  # a thread must not add an outdated decision to the next dictionary
+        decision = decisions.get((user, question))
+        if decision is None:
+            if len(decisions) >= ACCESS_DECISIONS_MAX:
+                decisions.clear()
+            decision = decisions[user, question] = decide()
+        return decision
+
     def _rules_of(self, user: User) -> Rules:
         user_rules = self._rules.get(user)
         if user_rules is None:
@@ -365,3 +376,4 @@ class Access:
         """Drop the cached rules when a role or binding has changed."""
         if not _ROLE_EVENTS.isdisjoint(changes.index_keys):
             self._rules.clear()
+            self._decisions = {}

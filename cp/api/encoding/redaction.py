@@ -6,6 +6,7 @@ proxy of the mesh, even after losing the role.
 """
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain, count
 
 from cryptography import x509
@@ -93,7 +94,16 @@ class Redaction:
 
     def _may_change(self, resource: Resource) -> bool:
         """Return whether the user's rights suffice to write a resource as it is."""
-        edit, view = Edit(resource, resource), self._live.view
+        view = self._live.view
+        if view.get(*resource.key) is not resource:
+            return self._may_write(resource, view)
+        # A list would otherwise authorize a write of each of its items, each time.
+        question = resource.key, resource.version, is_strict(self._config, view)
+        requester = self._requester
+        return requester.access.remembered(requester.user, question, partial(self._may_write, resource, view))
+
+    def _may_write(self, resource: Resource, view: View) -> bool:
+        edit = Edit(resource, resource)
         try:
             self._requester.allowed(KINDS[resource.kind], resource.key, edit)
         except Problem:

@@ -16,12 +16,13 @@ from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, pol
 from cp.api.routing import PARAMETER, Route
 from cp.auth.builtin_roles import PREFIX
 from cp.auth.rights import Right
+from cp.auth.tokens import new_key
 from cp.pki.certificates.x509 import new_ca, self_signed
 from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from tests.support.cli.running import Cli
 from tests.support.cp.api.planted import LOG, POLICIES, ZIPKIN, planted_world
-from tests.support.cp.auth.access import SETTINGS, apply, until_there, user
+from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import DAY_S, identity, inline
@@ -191,8 +192,8 @@ def leaks(found: dict[str, str]) -> dict[str, str]:
 
 @pytest.mark.slow
 async def test_no_route_shows_credentials_to_a_user_who_may_not_change_them(planted: Api) -> None:
-    for role in READERS:
-        assert leaks(await responses(planted.base, await user(planted, "ann", role))) == {}
+    for group in READERS:
+        assert leaks(await responses(planted.base, await user(planted, "ann", group))) == {}
     # The walk reaches the credentials.
     shown = " ".join(leaks(await responses(planted.base, {})))
     for part in (
@@ -248,8 +249,8 @@ async def test_what_was_redacted_cannot_be_written_back(planted: Api) -> None:
 
 async def test_owners_read_their_own_policies_whole(planted: Api) -> None:
     path = "/meshes/default/meshhttproutes/matches"
-    for role in (OWNER, PREFIX + "service-owner:default:web"):
-        headers = await user(planted, "eve", role)
+    for group in (OWNER, PREFIX + "service-owner:default:web"):
+        headers = await user(planted, "eve", group)
         for shown in (
             path,
             "/meshhttproutes",
@@ -257,11 +258,25 @@ async def test_owners_read_their_own_policies_whole(planted: Api) -> None:
             "/history/diff?from=1",
             "/meshes/default/dataplanes/web/_rules",
         ):
-            assert "planted-one" in (await planted.get(shown, headers=headers)).text, (role, shown)
+            assert "planted-one" in (await planted.get(shown, headers=headers)).text, (group, shown)
         stored = (await planted.get(path, headers=headers)).json
         assert (await planted.put(path, stored, headers=headers)).status == 200
         patch = await planted.get("/meshes/default/meshproxypatches/policy", headers=headers)
-        assert ("planted" in patch.text) == (role == OWNER)
+        assert ("planted" in patch.text) == (group == OWNER)
+
+
+async def test_credentials_are_hidden_as_soon_as_a_role_is_taken_away(planted: Api) -> None:
+    editor = role("editor", {"types": ["MeshHTTPRoute", "MeshProxyPatch"], "access": ["UPDATE"]})
+    await apply(planted, editor, binding("eve", "eve", "editor"))
+    eve = await user(planted, "eve")
+    paths = ("/meshhttproutes", "/meshes/default/dataplanes/web/_rules")
+    for path in paths:
+        assert "planted-one" in (await planted.get(path, headers=eve)).text
+    # Writing a patch also needs the right to read Secrets.
+    assert "planted" not in (await planted.get("/meshproxypatches", headers=eve)).text
+    await planted.delete("/access-role-bindings/eve")
+    for path in paths:
+        assert "planted" not in (await planted.get(path, headers=eve)).text
 
 
 async def test_a_reader_sees_rules_with_different_hidden_matches_separately(planted: Api) -> None:
@@ -297,6 +312,14 @@ async def test_the_owner_of_a_mesh_gets_no_key_that_signs(tenants: Api) -> None:
     assert "PRIVATE KEY" not in (await tenants.get("/meshidentities", headers=owner)).text
     assert "PRIVATE KEY" in (await tenants.get("/meshidentities")).text
     assert "(hidden)" not in (await tenants.get("/meshes/default/secrets")).text
+    signing = secret("dataplane-token-signing-key-default-2", new_key())
+    assert (await apply(tenants, signing, headers=owner)).status == 403
+    stolen = POLICIES["meshexternalservices", "MeshExternalService"] | {
+        "endpoints": [{"address": "10.0.0.1", "port": 9}]
+    }
+    stolen["tls"] = {"verification": {"clientCert": {"secret": "ca-cert"}, "clientKey": {"secret": "ca-key"}}}
+    answer = await apply(tenants, policy("MeshExternalService", "e", **stolen), headers=owner)
+    assert answer.status == 400 and "holds the key that signs" in answer.text
     # Nor does the key come back once it has been deleted.
     await apply(tenants, mesh())
     for name in ("ca-cert", "ca-key"):
