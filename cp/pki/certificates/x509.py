@@ -93,8 +93,9 @@ class Ca:
         self._key = key
         # Whether signing is so slow that it must not delay others.
         self.slow = isinstance(key, rsa.RSAPrivateKey) and key.key_size > RSA_BITS_FAST_MAX
-        # What peers trust: the whole given chain.
-        self.roots = pair.certificate
+        # What peers trust: the whole given chain. One file may have both it and the key, which they must not get.
+        has_key = b"PRIVATE KEY" in pair.certificate
+        self.roots = b"".join(link.public_bytes(_PEM) for link in chain) if has_key else pair.certificate
         self.is_self_signed = self.certificate.subject == self.certificate.issuer
         # Sent with each leaf, for peers that only know the root.
         self._intermediates = b"".join(

@@ -17,7 +17,7 @@ from cp.api.routing import PARAMETER, Route
 from cp.auth.builtin_roles import PREFIX
 from cp.auth.rights import Right
 from cp.auth.tokens import new_key
-from cp.pki.certificates.x509 import new_ca, self_signed
+from cp.pki.certificates.x509 import Ca, Pair, new_ca, self_signed
 from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from tests.support.cli.running import Cli
@@ -330,6 +330,12 @@ async def test_the_owner_of_a_mesh_gets_no_key_that_signs(tenants: Api) -> None:
     ):
         text = (await tenants.get(path, headers=owner)).text
         assert "(hidden)" in text and base64.b64encode(provided.key).decode() not in text
+
+
+def test_proxies_do_not_get_a_key_that_is_in_one_file_with_the_certificate_of_their_ca() -> None:
+    pair = new_ca("a", time.time(), DAY_S, key_type="ecdsa")
+    both = pair.key + pair.certificate
+    assert Ca(Pair(both, both)).roots == pair.certificate
 
 
 async def test_get_prints_keys_only_by_name_or_on_request(api: Api, cli: Cli) -> None:
