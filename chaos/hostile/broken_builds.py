@@ -62,7 +62,9 @@ def _without_zone(labels_of: Any) -> Any:
 
 
 def _except_for_patches(redacted: Any) -> Any:
-    return lambda each, **options: each if each.kind == "MeshProxyPatch" else redacted(each, **options)
+    return lambda each, *hide, **options: (
+        each if each.kind == "MeshProxyPatch" else redacted(each, *hide, **options)
+    )
 
 
 _ADMISSION = "cp.proxies.server.stream_authorization:TokenAdmission"
