@@ -67,7 +67,7 @@ def admit_to_discovery(request: web.Request, context: Context) -> frozenset[str]
     if user is ANONYMOUS and not context.config.api_server.authn.open_to_network:
         detail = (
             "the request needs a token; give Prometheus that of `raftmesh generate user-token --role prometheus` "
-            "in `authorization.credentials_file`"
+            "as `authorization: {type: Bearer, credentials_file: FILE}`"
         )
         raise Problem(401, "Authentication required", detail, headers={"WWW-Authenticate": "Bearer"})
     context.access.authorize_discovery(user)

@@ -59,7 +59,7 @@ spec:
   scrapeInterval: {{ toJson $monitoring.interval }}
   httpSDConfigs:
     - url: http://{{ include "raftmesh.service" . }}.{{ include "raftmesh.namespace" . }}.svc:5676/targets
-      authorization: {credentials: {name: {{ toJson $monitoring.scrapeConfig.tokenSecret }}, key: token}}
+      authorization: {type: Bearer, credentials: {name: {{ toJson $monitoring.scrapeConfig.tokenSecret }}, key: token}}
       refreshInterval: {{ toJson $monitoring.interval }}
   relabelings:
     - {action: replace, targetLabel: job, replacement: raftmesh-proxies}

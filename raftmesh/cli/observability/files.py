@@ -68,12 +68,13 @@ def _prometheus(setup: Setup) -> Json:
     jobs: list[Json] = [{"job_name": "raftmesh", "static_configs": [replicas]}]
     if setup.discovery:
         # Every replica lists all proxies; Prometheus scrapes targets with equal labels once.
+        # Prometheus 2.42 does not apply the default of `type` in `http_sd_configs`.
         token_file = str(setup.directory / TOKEN_FILE)
         servers = [
             {
                 "url": f"{url}/targets",
                 "refresh_interval": SCRAPE_INTERVAL,
-                "authorization": {"credentials_file": token_file},
+                "authorization": {"type": "Bearer", "credentials_file": token_file},
             }
             for url in setup.discovery
         ]
