@@ -113,9 +113,9 @@ def test_a_service_without_proxies_is_not_answered_by_another(shell: Terminal) -
     shell.follow(Step("raftmesh dp run shop --outbound 10002=cart:80 > shop.log 2>&1 &", None))
     call = "curl -s http://127.0.0.1:10002"
     shell.follow(Step(call, "no healthy upstream"))
-    for _ in range(4):
+    for number in range(4):
         calls = f"timeout 300 {call}/[1-50000] -o /dev/null -w '%{{stderr}}%{{http_code}}\\n'"
-        shell.follow(Step(f"{calls} >> statuses 2>&1 & echo $! >> callers", None))
+        shell.follow(Step(f"{calls} > statuses-{number} 2>&1 & echo $! >> callers", None))
 
     for _ in range(5):
         # The proxy of `backend` listens at this address.
@@ -124,7 +124,7 @@ def test_a_service_without_proxies_is_not_answered_by_another(shell: Terminal) -
         shell.follow(Step("raftmesh delete dataplane cart --yes", None))
         shell.follow(Step(call, "no healthy upstream"))
     shell.run("kill $(cat callers)")
-    assert set(re.findall(r"^\d{3}$", (shell.directory / "statuses").read_text(), re.MULTILINE)) == {"503"}
+    assert set(re.findall(r"^\d{3}$", shell.run("awk 1 statuses-*").stdout, re.MULTILINE)) == {"503"}
 
 
 @pytest.mark.long

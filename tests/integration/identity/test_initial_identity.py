@@ -95,7 +95,7 @@ async def test_an_export_brings_mtls_and_its_trust_domain(
 ) -> None:
     source, target = await new_zone(make_api), await new_zone(make_api)
     assert (await cli("mesh", "allow", "web", api=source)).status == 0
-    (tmp_path / "export.yaml").write_text((await cli("export", "--profile=no-dataplanes", api=source)).out)
+    (tmp_path / "export.yaml").write_text((await cli("export", api=source)).out)
     ran = await cli("apply", "-f", str(tmp_path / "export.yaml"), api=target)
     assert ran.status == 0, ran.err
     await eventually(lambda: domains(target) == domains(source), within_s=REACTION_S)
