@@ -33,9 +33,11 @@ from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
 from mesh.analysis.analyzers import service_modes
 from mesh.confinement.format_syntax import format_errors
+from mesh.documents.codec import DEFAULT_MESH
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
 from mesh.features import FEATURE_OF_KIND, Feature
+from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
@@ -49,7 +51,7 @@ from mesh.proxies.coverage import has_mtls
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.registry import KINDS, POLICY_KINDS
-from mesh.resource import PROXYLESS, Resource, is_proxyless
+from mesh.resource import INITIAL_IDENTITY, PROXYLESS, Resource, is_proxyless
 from mesh.work import spend
 from mesh.write_hooks import Hooks
 from raftstore.types import Absent, Key
@@ -183,6 +185,28 @@ def _replace_initial_identity(plan: Plan) -> None:
             return
 
 
+def _skip_initial_policies(plan: Plan) -> None:
+    """Drop the initial policies that a Mesh skips, if it replaces a new cluster's unused one and brings policies along.
+
+    Otherwise an export would get back the initial policies that its cluster had deleted. A Mesh alone deletes nothing,
+    because Terraform's provider skips all by default.
+    """
+    puts = (result.key for result in plan.results if result.resource is not None)
+    if not any(key.mesh == DEFAULT_MESH and key.kind in POLICY_KINDS for key in puts):
+        return
+    initial, written = MESH.get(plan.base, "", DEFAULT_MESH), MESH.get(plan.view, "", DEFAULT_MESH)
+    if plan.own or initial is None or written is None or initial.created_ms != initial.modified_ms:
+        return
+    if INITIAL_IDENTITY not in initial.labels or initial_identity.has_had_proxies(plan.base, DEFAULT_MESH):
+        return
+    wanted = {policy.key for policy in default_policies(written)} | {result.key for result in plan.results}
+    for policy in default_policies(initial) if written.spec.skip_creating_initial_policies else ():
+        stored = plan.view.get(*policy.key)
+        if stored is not None and stored.key not in wanted and stored.created_ms == stored.modified_ms:
+            plan.depend_on(stored.key)
+            plan.delete(stored.key)
+
+
 def _check_provided_cas(plan: Plan) -> None:
     """Check the provided CAs of each written Mesh, whose Secrets the same transaction may write."""
     for position, result in enumerate(() if plan.own else plan.results):
@@ -277,6 +301,7 @@ BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
 )
 CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     (initial_identity.KINDS, _replace_initial_identity),
+    ("Mesh", _skip_initial_policies),
     ("Mesh", _check_provided_cas),
     (("Mesh", "MeshIdentity", *BINDABLE_KINDS), binding.check_mtls),
     (BINDABLE_KINDS, binding.check_policies),

@@ -62,7 +62,7 @@ def initial_identity(reader: Reader, mesh: str) -> Resource | None:
     return identity if plain(identity.spec.provider) == _PROVIDER and selector_of(identity) == {} else None
 
 
-def _has_had_proxies(reader: Reader, mesh: str) -> bool:
+def has_had_proxies(reader: Reader, mesh: str) -> bool:
     """Return whether a mesh with an identity has proxies, or had some. A stopped proxy has no Dataplane."""
     return bool(reader.list("Dataplane", mesh)) or IDENTITY_ARRIVALS.stored(reader, mesh) is not None
 
@@ -76,7 +76,7 @@ def giving_way(before: Reader, after: Reader, written: Resource) -> list[Change]
     identity = initial_identity(before, written.mesh or written.name)
     if identity is None or _is_in_permissions(before, identity) or rollout_of(after, identity.mesh):
         return []
-    if not _replaces(written, identity, is_used=_has_had_proxies(before, identity.mesh)):
+    if not _replaces(written, identity, is_used=has_had_proxies(before, identity.mesh)):
         return []
     return list(_removals(after, identity))
 
