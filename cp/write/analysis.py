@@ -84,7 +84,7 @@ def document_warnings(update: RequestedUpdate, config: Config, before: Reader) -
     wording=verbatim,
 )
 def check_patch_fields(patch: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
-    """Report the fields in a patch that Envoy's resources do not have."""
+    """Report the fields in a stored or copied patch that Envoy's resources do not have."""
     for warning in proxypatch_values.warnings(patch.spec):
         yield about(patch, "ignored-field", "has a field without effect", warning)
 

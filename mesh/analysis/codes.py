@@ -525,7 +525,6 @@ CODES: dict[str, Code] = {
     "deprecated": Code("warning", "use the replacement that the warning names"),
     "invalid-certificate": Code("warning", "replace it with one whose whole chain is valid"),
     "unused-profile": Code("warning", "give it the name that `raftmesh top` shows for the service"),
-    "unknown-field": Code("warning", "check the field's name and its indentation"),
     "identity-change": Code("warning", "use raftmesh mesh migrate-identity"),
     "binding-side-effect": Code("warning", "review the selector, and the policies that the warning names"),
     "not-for-kuma-zones": Code("warning", "use a form that Kuma supports, or move these zones to raftmesh"),
