@@ -31,7 +31,8 @@ async def start_calls(harness: MeshHarness, cluster: Cluster, number: int, *, al
         outbound["backendRef"] = {"kind": "MeshService", "name": service, "port": inbound_of(service)[0]}
     await web.start()
     if allows:
-        await cluster.raftmesh("mesh", "allow", "web", "--to", "backend", "--yes")
+        for callee in ("backend", "backend-tcp"):
+            await cluster.raftmesh("mesh", "allow", "web", "--to", callee, "--yes")
     await (await harness.traffic(web, "backend", backend)).stop()
 
 
