@@ -45,7 +45,10 @@ async def log_collector(received: bytearray) -> AsyncIterator[int]:
         writer.close()
 
     async with await asyncio.start_server(take, HOST, 0) as server:
-        yield server.sockets[0].getsockname()[1]
+        try:
+            yield server.sockets[0].getsockname()[1]
+        finally:
+            server.close_clients()  # the server waits for them, and the runner keeps its connection
 
 
 class Metrics(grpc.GenericRpcHandler):
