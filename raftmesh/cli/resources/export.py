@@ -116,7 +116,9 @@ def export(
     documents = arrange_documents(documents, profile)
     has_secrets = include_secrets or profile in _FEDERATION
     if has_secrets:
-        warn("this export has the cluster's keys; whoever reads it can act as any service or administrator")
+        warn(
+            "this export has the cluster's keys; a user who reads it can act as any service or administrator"
+        )
     else:
         documents = [_without_secrets(document) for document in documents]
     print(header)

@@ -297,3 +297,13 @@ async def test_a_problem_is_silenced_and_a_deletion_is_guarded(
         await user.click("Apply")
         await user.sees("Plan", "Applied")
         assert len((await api.get("/guards")).json["items"]) == 1
+
+
+@pytest.mark.long
+async def test_the_plan_of_a_deletion_names_what_goes_with_it(make_api: ApiFactory, browser: Browser) -> None:
+    api = await make_api()
+    await write(api, MESH, {"type": "Mesh", "name": "shop"})
+    async with visit(browser, api.base) as user:
+        await user.open("change?type=Mesh&name=shop")
+        await user.sees("Plan", 'Deleting Mesh "shop" also deletes .*mesh-retry-all-shop')
+    assert (await api.get("/meshes/shop")).status == 200

@@ -14,6 +14,7 @@ from chaos import builders
 from cp.pki.certificates.x509 import new_ca
 from tests.support.cli.resources.export import DOCUMENTS, KEY
 from tests.support.cli.running import Cli
+from tests.support.cp.auth.access import SETTINGS, until_there
 from tests.support.cp.worker import Api, ApiFactory
 
 
@@ -172,3 +173,18 @@ async def test_a_mesh_whose_ca_is_in_omitted_secrets_is_named_and_can_be_applied
     )
     (file := tmp_path / "export.yaml").write_text(exported.out)
     assert (await cli("apply", "-f", str(file), api=await make_api())).status == 0
+
+
+async def test_an_export_fails_for_a_reader_who_gets_a_value_redacted(
+    make_api: ApiFactory, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api = await make_api(**SETTINGS | {"KUMA_ACCESS_TYPE": "static"})
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    await api.mesh()
+    token = await cli("generate", "user-token", "--name=jane", "--valid-for=1h", "--role=read-only", api=api)
+    monkeypatch.setenv("RAFTMESH_CP_TOKEN", token.out.strip())
+    exported = await cli("export", api=api)
+    assert exported.status == 0, exported.err
+    await api.call("POST", "/transactions", [route("x-track", "canary")])
+    exported = await cli("export", api=api)
+    assert exported.status == 1 and "a user who may change them" in exported.err
