@@ -69,8 +69,7 @@ async def test_what_a_runner_says_and_how_it_ends(mesh: LocalMesh, api: Api, tmp
     try:
         assert running.stderr is not None
         async with asyncio.timeout(60):
-            while b"envoy is live" not in await running.stderr.readline():
-                pass
+            await running.stderr.readuntil(b"envoy is live")
         status, said = await ended(*flags(mesh, token))
         assert (status, f"process {running.pid}" in said) == (75, True), said
 
