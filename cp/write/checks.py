@@ -14,7 +14,7 @@ from cp.write.operations import PutOp
 from mesh.admission import custom_resources
 from mesh.admission.admit import AdmissionResult
 from mesh.admission.labels import ControlPlane, Mode
-from mesh.admission.mistakes import find_mistakes
+from mesh.admission.mistakes import find_mistakes, unusable_patterns
 from mesh.documents.codec import to_document
 from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, where_to_change
 from mesh.errors import FieldError, Invalid
@@ -94,6 +94,15 @@ def with_mistakes(
         reported |= {error.field for error in find_mistakes(to_document(previous))}
     errors = [error for error in found if error.field not in reported]
     return replace(admitted, faults=(*admitted.faults, *errors)) if errors else admitted
+
+
+def with_unusable_patterns(admitted: AdmissionResult) -> AdmissionResult:
+    """Add the patterns that Envoy cannot use to the errors of a user's document, unless its spec is already stored."""
+    previous, resource = admitted.previous, admitted.resource
+    if resource is None or admitted.faults or (previous is not None and previous.spec == resource.spec):
+        return admitted
+    errors = unusable_patterns(resource)
+    return replace(admitted, faults=errors) if errors else admitted
 
 
 def tolerated_mistakes(admitted: AdmissionResult, operation: PutOp) -> tuple[str, ...]:

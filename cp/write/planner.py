@@ -36,6 +36,7 @@ from cp.write.checks import (
     precondition_failed,
     tolerated_mistakes,
     with_mistakes,
+    with_unusable_patterns,
 )
 from cp.write.enforcement import binding, budgets, namespaces, rollouts
 from cp.write.needed_secrets import needed_secrets
@@ -131,7 +132,7 @@ class _Checker:
             check_not_of_namespace(document, self._config)
         admitted = admit_document(document, control_plane, view, own=self._own, is_labelled=is_object)
         if not (self._own or operation.lenient):
-            admitted = with_mistakes(admitted, document, operation)
+            admitted = with_unusable_patterns(with_mistakes(admitted, document, operation))
         resource = decode_resource(admitted, operation, own=self._own)
         if not operation.adds_labels:
             resource = replace(resource, labels=only_sent(resource.labels, document))

@@ -12,14 +12,14 @@ from typing import Any, NamedTuple
 from msgspec import inspect as mi
 
 from mesh.admission.backend_settings import CONF_TYPES
-from mesh.documents.codec import kind_of
+from mesh.documents.codec import decode, kind_of
 from mesh.documents.kubernetes import SECRET_TYPES
-from mesh.errors import FieldError, closest
+from mesh.errors import BadRequest, FieldError, Invalid, closest
 from mesh.formats.structural import join
-from mesh.kinds.base import Kind
+from mesh.kinds.base import Kind, no_warnings
 from mesh.limits import ERRORS_MAX
 from mesh.registry import KINDS
-from mesh.resource import K8S_NAMESPACE, MESH
+from mesh.resource import K8S_NAMESPACE, MESH, Resource
 
 UNKNOWN = "unknown field"
 EMPTY = "must not be empty; give a value, or remove it"
@@ -81,10 +81,23 @@ def find_mistakes(document: Mapping[str, Any]) -> list[FieldError]:
     return list(islice(found, ERRORS_MAX))
 
 
+def unusable_patterns(resource: Resource) -> tuple[FieldError, ...]:
+    """Return an error for each regular expression or rewrite that Envoy cannot use."""
+    warnings = islice(KINDS[resource.kind].pattern_warnings(resource), ERRORS_MAX)
+    return tuple(FieldError(*warning.split(": ", 1)) for warning in warnings)
+
+
 def may_have_mistakes(document: Mapping[str, Any]) -> bool:
     """Return whether a copy must be written leniently. Only a control plane knows the fields of Envoy's resources."""
     kind = str(document.get("type"))
-    return kind == "MeshProxyPatch" or (kind in KINDS and bool(find_mistakes(document)))
+    if kind not in KINDS:
+        return False
+    if kind == "MeshProxyPatch" or find_mistakes(document):
+        return True
+    try:
+        return KINDS[kind].pattern_warnings is not no_warnings and bool(unusable_patterns(decode(document)))
+    except BadRequest, Invalid:
+        return False  # the write reports it
 
 
 def _in_document(document: Mapping[str, Any], kind: Kind) -> Iterator[FieldError]:

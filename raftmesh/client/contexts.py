@@ -266,8 +266,16 @@ def _variable(name: str) -> str:
 
 
 def addresses_in_environment() -> list[str]:
-    """Return the addresses in RAFTMESH_CP_ADDRESS. Raises Error if it is set, but has none."""
-    return [part for part in _variable("RAFTMESH_CP_ADDRESS").split(",") if part]
+    """Return the addresses in RAFTMESH_CP_ADDRESS. Raises Error if it is empty, or misspelt."""
+    name = "RAFTMESH_CP_ADDRESS"
+    others = [variable for variable in os.environ if variable.startswith("RAFTMESH_")]
+    if others and name not in others:
+        import difflib
+
+        # A misspelt variable would select the replica on this host. Kubernetes sets others, such as RAFTMESH_CP_PORT.
+        for similar in difflib.get_close_matches(name, others, cutoff=0.85):
+            raise Error(f"{similar}: no such variable; did you mean {name}?")
+    return [part for part in _variable(name).split(",") if part]
 
 
 def select_control_plane(

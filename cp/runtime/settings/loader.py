@@ -6,6 +6,7 @@ of settings, and the settings that a cluster member saves in its data directory,
 
 from __future__ import annotations
 
+import difflib
 import ipaddress
 import itertools
 import os
@@ -91,7 +92,7 @@ def _load_over(loader: Loader[Config], text: str, source: str, environ: Mapping[
         loader.add_yaml(text, source)
     ignored = []
     for variable in loader.add_environment(environ):
-        if variable.startswith(_OWN_VARIABLES):
+        if variable.startswith(_OWN_VARIABLES) or _is_misspelt(variable):
             loader.reject_variable(variable)
         elif variable.startswith("KUMA_") and not variable.removeprefix("KUMA_").startswith(
             kuma_names.OTHER_COMMANDS
@@ -99,6 +100,12 @@ def _load_over(loader: Loader[Config], text: str, source: str, environ: Mapping[
             ignored.append(variable)
     config = loader.build()
     return Loaded(config, tuple(_without_effect([*loader.ignored, *ignored, *loader.given])))
+
+
+def _is_misspelt(variable: str) -> bool:
+    """Return whether an unknown variable is nearly that of a setting, as RAFTMESH_ENCRYPTON_KEY is."""
+    name = variable.removeprefix("RAFTMESH_")
+    return name != variable and bool(difflib.get_close_matches(name, SCHEMA.variables, cutoff=0.9))
 
 
 def _read_file(file: Path) -> str:

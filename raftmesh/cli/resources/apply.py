@@ -25,7 +25,7 @@ from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import output_option, reason_option
 from raftmesh.cli.resources.documents import (
     file_option,
-    last_of_each,
+    one_of_each,
     read_input,
     recursive_option,
     var_option,
@@ -91,7 +91,7 @@ def apply(
     safeguards.refuse_guard_with({"--dry-run": is_dry_run, "--in-batches": in_batches})
     reason_headers(reason)
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
-    client, writable = connection.client(), last_of_each(given.writable())
+    client, writable = connection.client(), one_of_each(given.writable())
     resources = [resource for resource, _ in writable]
     version = expected_version(if_match, if_none_match, len(writable))
     if len(writable) > TRANSACTION_DOCUMENTS_MAX and not in_batches:

@@ -95,11 +95,14 @@ def duplicates(decoded: Iterable[tuple[Resource, Loaded]]) -> Iterator[str]:
         seen[resource.key] = document
 
 
-def last_of_each(decoded: Sequence[tuple[Resource, Loaded]]) -> list[tuple[Resource, Loaded]]:
-    """Return the last document of each resource, at the position of its first, and warn about the others."""
-    for sentence in duplicates(decoded):
-        warn(f"{sentence}; only the later one takes effect")
-    return list({resource.key: (resource, document) for resource, document in decoded}.values())
+def one_of_each(decoded: Sequence[tuple[Resource, Loaded]]) -> list[tuple[Resource, Loaded]]:
+    """Return each resource once. Raises CommandError if two documents disagree about one, since one would be lost."""
+    first: dict[ResourceKey, tuple[Resource, Loaded]] = {}
+    for pair in decoded:
+        earlier = first.setdefault(pair[0].key, pair)
+        if earlier is not pair and dict(earlier[1]) != dict(pair[1]):
+            raise CommandError(f"{next(duplicates([earlier, pair]))}; rename or remove one of them")
+    return list(first.values())
 
 
 def variables(pairs: Sequence[str]) -> dict[str, str]:

@@ -130,12 +130,15 @@ def _lint_each(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterat
             yield LintResult(n, _key(document), problem.detail, errors, ())
             continue
         view, result = write_plan.view, write_plan.results[0]
-        warnings = result.warnings
-        if result.key in seen:
-            warnings += (f"the same resource as resource[{seen[result.key]}]; the later one takes effect",)
-        seen[result.key] = n
-        if warnings:
-            yield LintResult(n, result.key, "", (), warnings)
+        first = seen.setdefault(result.key, n)
+        if dict(documents[first]) != dict(document):
+            fault = (
+                "name",
+                f"is also that of resource[{first}], which differs; rename or remove one of them",
+            )
+            yield LintResult(n, result.key, "Resource is not valid", (fault,), ())
+        elif result.warnings:
+            yield LintResult(n, result.key, "", (), result.warnings)
 
 
 def _meshes_first(numbered: tuple[int, Mapping[str, Any]]) -> int:

@@ -29,7 +29,7 @@ from raftmesh.cli.output import Progress, pluralize, print_coloured, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.documents import (
     file_option,
-    last_of_each,
+    one_of_each,
     read_input,
     recursive_option,
     var_option,
@@ -70,7 +70,7 @@ def plan(
 ) -> int:
     """Show what apply would change: resources and proxies."""
     labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
-    client, writable = connection.client(), last_of_each(given.writable())
+    client, writable = connection.client(), one_of_each(given.writable())
     operations: list[Operation] = [
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable
     ]

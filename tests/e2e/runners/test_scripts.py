@@ -46,7 +46,10 @@ async def test_an_invalid_route_regex_does_not_break_valid_rules_on_outbounds_bo
             "rules": [rule("/a(?!b).*", "invalid"), rule(r"/\pL+", "valid")],
         }
         route = {"type": "MeshHTTPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
-        await plane.put(route)
+        # As a copy from Kuma, which accepts such a pattern.
+        await plane.call(
+            "POST", "/transactions", {"operations": [{"op": "put", "resource": route, "lenient": True}]}
+        )
         flags = (*FLAGS, f"--log-output-path={tmp_path / 'dp.log'}")
         # Its only declared outbound leads nowhere; it calls its own service at the virtual IP.
         web = await runner(

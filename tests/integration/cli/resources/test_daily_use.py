@@ -362,13 +362,14 @@ async def test_a_dry_run_deletes_nothing(api: Api, cli: Cli, file: str) -> None:
     assert await names(cli, api, "all") == before
 
 
-async def test_apply_warns_of_a_resource_declared_twice_and_uses_the_later_document(
+async def test_apply_writes_nothing_if_two_documents_disagree_about_a_resource(
     api: Api, cli: Cli, file: str, tmp_path: Path
 ) -> None:
     for first, second in ((1, 1), (1, 2), (3, 2)):
         path = write(tmp_path / "twice.yaml", timeout("slow", first), timeout("slow", second))
         ran = await cli("apply", "-f", path, api=api)
-        assert (f"is declared twice: at {path}:1 and" in ran.err, await seconds(api)) == (True, f"{second}s")
+        assert ran.status == (f"is declared twice: at {path}:1 and" in ran.err) == (first != second)
+        assert await seconds(api) == "1s"
 
 
 # --- history and undo -------------------------------------------------------------------------

@@ -49,17 +49,21 @@ async def test_validation_depends_on_the_control_plane_mode(cli: Cli, tmp_path: 
     assert "cannot be written: DataplaneInsight" in ran.err
 
 
-async def test_lint_accepts_a_mesh_declared_after_its_resources_and_warns_of_duplicates(
+async def test_lint_accepts_a_mesh_declared_after_its_resources_and_rejects_differing_duplicates(
     cli: Cli, tmp_path: Path
 ) -> None:
     file = tmp_path / "p.yaml"
     policy = POLICY.format(mesh="m", origin="zone")
     file.write_text("---\n".join([policy, "type: Mesh\nname: m\n", policy]))
     ran = await cli("lint", "-f", str(file))
-    assert (ran.status, ran.out) == (0, "3 checked, 0 invalid, 1 with warnings\n")
-    warning = "Warning: resource[2]: the same resource as resource[0]; the later one takes effect"
-    assert ran.err == f"{warning}\n  at {file}:12\n"
-    assert (await cli("lint", "-f", str(file), "--strict")).status == 1
+    assert (ran.status, ran.err) == (0, "")
+    file.write_text("---\n".join([policy, policy.replace("1s", "2s")]))
+        "---\n".join(
+            [policy, policy.replace("labels:", "labels:\n  team: a").replace("\n  team: a {", " {team: a, ")]
+        )
+    )
+    ran = await cli("lint", "-f", str(file))
+    assert ran.status == 1 and "name: is also that of resource[0], which differs" in ran.err
 
 
 async def test_json_output_lists_each_invalid_document_and_field(cli: Cli, tmp_path: Path) -> None:

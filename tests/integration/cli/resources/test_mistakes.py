@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from chaos.stored_resources import value_of
+from mesh.admission.mistakes import may_have_mistakes
 from mesh.documents.codec import decode
 from raftmesh import Error, connect
 from raftmesh.cli.migration.selection import copy_operation
@@ -216,3 +217,25 @@ def test_a_missing_file_or_an_empty_value_selects_no_control_plane(tmp_path, mon
         with pytest.raises(Error, match=f"{variable}: must not be empty"):
             connect()
         monkeypatch.delenv(variable)
+
+
+def test_a_misspelt_address_variable_selects_no_control_plane(monkeypatch):
+    monkeypatch.setenv("RAFTMESH_CP_PORT", "tcp://10.0.0.1:5681")
+    connect()
+    monkeypatch.setenv("RAFTMESH_CP_ADRESS", "https://10.0.0.1:5682")
+    with pytest.raises(Error, match="did you mean RAFTMESH_CP_ADDRESS"):
+        connect()
+
+
+async def test_a_pattern_that_envoy_cannot_use_is_rejected_but_copied(api, cli, tmp_path):
+    await api.mesh()
+    rule = {"matches": [{"path": {"type": "RegularExpression", "value": "/a(?!b)"}}], "default": {}}
+    to = {"targetRef": {"kind": "MeshService", "name": "web"}, "rules": [rule]}
+    route = {"type": "MeshHTTPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
+    file = write(tmp_path / "route.yaml", yaml.safe_dump(route))
+    for ran in (await cli("lint", "-f", file), await cli("apply", "-f", file, api=api)):
+        assert ran.status == 1 and "matches[0].path.value: invalid regular expression" in ran.err
+    assert may_have_mistakes(route)
+    copy = {"op": "put", "resource": route, "lenient": True}
+    assert (await api.call("POST", "/transactions", {"operations": [copy]})).status == 200
+    assert (await cli("apply", "-f", file, api=api)).status == 0

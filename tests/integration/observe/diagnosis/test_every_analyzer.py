@@ -211,7 +211,9 @@ PODS = derived.zone_of([derived.namespace(), derived.pod(), NAMED_PORT], [mesh()
 
 EXAMPLES = {
     # Documents.
-    "check_patterns": Example("invalid-regex", "invalid regular expression", ROUTE, [WEB]),
+    "check_patterns": Example(
+        "invalid-regex", "invalid regular expression", stored=[WEB, unvalidated(ROUTE)]
+    ),
     "check_deprecations": Example(
         "deprecated",
         "'from' field is deprecated",
@@ -250,7 +252,7 @@ EXAMPLES = {
     "check_patch_fields": Example(
         "ignored-field",
         "conectTimeout",
-        policy("MeshProxyPatch", "p", default={"appendModifications": [CLUSTER_PATCH]}),
+        stored=[policy("MeshProxyPatch", "p", default={"appendModifications": [CLUSTER_PATCH]})],
     ),
     "check_log_paths": Example("log-not-written", "is only written by", LOG),
     "check_identity_templates": Example(
@@ -610,11 +612,10 @@ def test_every_analyzer_has_an_example() -> None:
     assert ANALYZERS.keys() == EXAMPLES.keys()
 
 
-async def test_an_invalid_regular_expression_is_reported_everywhere(make_api: ApiFactory, cli: Cli) -> None:
-    """It used to be missing from `/problems` and from the route's status."""
+async def test_a_stored_invalid_regular_expression_is_reported(make_api: ApiFactory, cli: Cli) -> None:
     example = EXAMPLES["check_patterns"]
     places = await places_that_report(example, await start(make_api, example), cli)
-    assert places == {"lint", "plan", "webhook", "write", "statuses", "problems", "doctor"}
+    assert places == {"statuses", "problems", "doctor"}
 
 
 @pytest.mark.slow
@@ -636,9 +637,9 @@ async def test_findings_are_limited_to_the_meshes_that_the_user_may_read(make_ap
     await access.apply(
         api,
         *meshes,
-        ROUTE | {"mesh": "other"},
         access.role("r", {"types": ["Nothing"], "access": ["CREATE"]}),
     )
+    await copy_from_kuma(api, ROUTE | {"mesh": "other"})
     reader = await access.user(api, "reader", ONLY_MESH + "own")
     for headers, visible in (({}, {"own", "other", ""}), (reader, {"own"})):
         items = (await api.get("/problems?advice=true", headers=headers)).json["items"]
@@ -647,10 +648,16 @@ async def test_findings_are_limited_to_the_meshes_that_the_user_may_read(make_ap
 
 async def test_fixing_a_resource_removes_its_finding_from_the_problem_list(api: Api) -> None:
     """The diagnostics of documents are cached."""
-    await access.apply(api, mesh(), ROUTE)
+    await access.apply(api, mesh())
+    await copy_from_kuma(api, ROUTE)
     assert "invalid-regex" in (await api.get("/problems")).text
     await access.apply(api, json.loads(json.dumps(ROUTE).replace("?!", "")))
     assert "invalid-regex" not in (await api.get("/problems")).text
+
+
+async def copy_from_kuma(api: Api, document: Json) -> None:
+    operation = {"op": "put", "resource": document, "lenient": True}
+    assert (await api.call("POST", "/transactions", {"operations": [operation]})).status == 200
 
 
 def expected_places(name: str) -> set[str]:
@@ -667,6 +674,8 @@ def expected_places(name: str) -> set[str]:
             places.add("webhook")
         if analyzer.category is not Category.NOTICE and example.written["type"] in statuses.KINDS:
             places.add("statuses")
+    elif analyzer.needs == Needs.DOCUMENT:  # a write is rejected, but a stored policy may have the fault
+        places.add("statuses")
     if analyzer.category is not Category.NOTICE:
         places.add("doctor")
     if analyzer.category is Category.PROBLEM:
@@ -727,7 +736,7 @@ async def write_everywhere(example: Example, document: Json, api: Api) -> dict[s
 
 async def webhook_warnings(document: Json, api: Api) -> Sequence[str]:
     manifest = to_kubernetes(decode(document))
-    # The conversion has dropped the zone label and the unknown fields.
+    # The conversion has dropped the zone label.
     manifest["metadata"].setdefault("labels", {}).update(document.get("labels", {}))
     manifest["spec"] = document.get("spec", manifest.get("spec", {}))
     namespace = manifest["metadata"].get("namespace", "")

@@ -94,6 +94,7 @@ def test_all_invalid_settings_are_reported_together_with_their_source_and_allowe
         ("multizone: {zone: {name: Zone_1}}", {}, "multizone.zone.name: 'Zone_1' must consist of lower case"),
         ("multizone: {zone: {globalAddress: 'x:1'}}", {}, "multizone.zone.globalAddress: 'x:1' must begin with grpcs://"),
         ("", {"RAFTMESH_RAFT_NODEID": ""}, "RAFTMESH_RAFT_NODEID: no such setting; did you mean RAFTMESH_RAFT_NODE_ID"),
+        ("", {"RAFTMESH_ENCRYPTON_KEY": "k"}, "RAFTMESH_ENCRYPTON_KEY: … did you mean RAFTMESH_ENCRYPTION_KEY?"),
     ],
 )  # fmt: skip
 def test_the_error_for_an_invalid_setting_names_the_setting_and_the_reason(
