@@ -64,7 +64,12 @@ POLICIES: Mapping[str, Json] = {
             "authConfig": {"timeout": "30s"},
         },
     },
-    "MeshPassthrough": {"default": {"passthroughMode": "None"}},
+    "MeshPassthrough": {
+        "default": {
+            "passthroughMode": "Matched",
+            "appendMatch": [{"type": "Domain", "value": "*.example.test", "port": 443, "protocol": "tls"}],
+        }
+    },
     "MeshProxyPatch": {
         "default": {"appendModifications": [{"cluster": {"operation": "Add", "value": "name: patched"}}]}
     },

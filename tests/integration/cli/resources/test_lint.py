@@ -58,10 +58,6 @@ async def test_lint_accepts_a_mesh_declared_after_its_resources_and_rejects_diff
     ran = await cli("lint", "-f", str(file))
     assert (ran.status, ran.err) == (0, "")
     file.write_text("---\n".join([policy, policy.replace("1s", "2s")]))
-        "---\n".join(
-            [policy, policy.replace("labels:", "labels:\n  team: a").replace("\n  team: a {", " {team: a, ")]
-        )
-    )
     ran = await cli("lint", "-f", str(file))
     assert ran.status == 1 and "name: is also that of resource[0], which differs" in ran.err
 
