@@ -17,7 +17,7 @@ from kds.rules.receiver import (
 from kds.rules.rewriting import SLASH, accepted_by_zones
 from mesh.analysis.status.pending_precedence import overridden_in_kuma
 from mesh.kinds.mesh import MESH
-from mesh.policy.initial import PREFIXES
+from mesh.policy.initial import initial_names
 from mesh.reader import Reader
 from mesh.records import LINK_STATUS
 from mesh.registry import POLICY_KINDS
@@ -47,12 +47,11 @@ def not_for_kuma(resource: Resource, reader: Reader) -> Iterator[str]:
 
 def _loses_by_name(policy: Resource, reader: Reader) -> bool:
     """Return whether a Kuma zone would let an initial policy of Global override a policy."""
-    mesh = MESH.get(reader, "", policy.mesh) if policy.kind in PREFIXES else None
+    names = initial_names(policy.kind, policy.mesh)
+    mesh = MESH.get(reader, "", policy.mesh) if names else None
     if mesh is None:
         return False
-    initial = (
-        reader.get(policy.kind, mesh.name, f"{prefix}-{mesh.name}") for prefix in PREFIXES[policy.kind]
-    )
+    initial = (reader.get(policy.kind, mesh.name, name) for name in names)
     return any(overridden_in_kuma(mesh, [policy, *filter(None, initial)]))
 
 

@@ -24,22 +24,8 @@ from mesh.resource import K8S_NAMESPACE, MESH, Resource
 UNKNOWN = "unknown field"
 EMPTY = "must not be empty; give a value, or remove it"
 
-# The fields that select, with all that is below them.
+# The fields that select in every kind, with all that is below them. `Kind.selectors` has the others.
 _SELECTORS = frozenset({"targetRef", "selector", "selectors", "matches", "backendRef", "backendRefs"})
-_MORE_SELECTORS: Mapping[str, Collection[str]] = {
-    "AccessRole": ("rules",),
-    "AccessRoleBinding": ("subjects",),
-    "Dataplane": ("reachableBackends", "reachableServices"),
-    "Mesh": ("constraints",),
-    "MeshExternalService": ("subjectAltNames",),
-    "MeshGateway": ("hostname",),
-    "MeshHTTPRoute": ("hostnames",),
-    "MeshJWT": ("providers", "allow"),
-    "MeshPassthrough": ("appendMatch",),
-    "MeshProxyPatch": ("match",),
-    "MeshRetry": ("retryOn", "retriableRequestHeaders", "retriableResponseHeaders"),
-    "MeshTrafficPermission": ("allow", "allowWithShadowDeny", "deny"),
-}
 # A null would turn mTLS off. An empty string asks for that.
 _NOT_NULL = frozenset({"enabledBackend"})
 
@@ -150,7 +136,7 @@ class _Shape(NamedTuple):
 
 @cache
 def _spec_shape(kind: str) -> _Shape:
-    selectors = _SELECTORS.union(_MORE_SELECTORS.get(kind, ()))
+    selectors = _SELECTORS.union(KINDS[kind].selectors)
     return _shape_of(KINDS[kind].spec_type, selectors, is_protobuf=not KINDS[kind].wrapped)
 
 

@@ -194,6 +194,7 @@ class Kind[SpecT = Any, StatusT = Any]:
         validate: Yields the errors that the types cannot express. A resource with errors is refused.
         warn: Yields the warnings for an accepted resource, such as deprecations.
         pattern_warnings: Yields a warning for each regular expression or rewrite that is stored but unusable (ADR 78).
+        selectors: Its own fields in which an empty value would select more, and is therefore rejected.
         description: The summary in the reference and the schema. By default, the docstring of `spec_type`.
         example: A YAML document without `type` and `mesh` for the reference page, which a test applies. Its first line
             is a comment that says what it does. Every kind that users can write needs one.
@@ -222,6 +223,7 @@ class Kind[SpecT = Any, StatusT = Any]:
     validate: Validator[SpecT] = no_errors
     warn: Warner[SpecT] = no_warnings
     pattern_warnings: Warner[SpecT] = no_warnings
+    selectors: tuple[str, ...] = ()
     description: str = ""
     example: str = ""
 
@@ -309,6 +311,7 @@ class PolicyKind[SpecT = Any, ConfigT = Any](Kind[SpecT]):
         grpc_settings: The paths of the settings that proxyless gRPC either supports or is not affected by
             (mesh/policy/proxyless.py).
         protects: Whether it is a security policy. A proxyless workload that cannot enforce one refuses calls (ADR 133).
+        initial_names: The names of its policies in a new mesh, without the suffix `-<mesh>`.
     """
 
     config_type: type[ConfigT]
@@ -329,6 +332,7 @@ class PolicyKind[SpecT = Any, ConfigT = Any](Kind[SpecT]):
     log_files: Callable[[ConfigT], Iterable[str]] | None = None
     grpc_settings: tuple[str, ...] = ()
     protects: bool = True
+    initial_names: tuple[str, ...] = ()
 
     is_policy: ClassVar[bool] = True
 

@@ -447,6 +447,7 @@ MESH = Kind(
     singular="Mesh",
     plural="Meshes",
     spec_type=Mesh,
+    selectors=("constraints",),
     wrapped=False,
     kds=Kds.GLOBAL_TO_ZONES,
     hashed_name=False,

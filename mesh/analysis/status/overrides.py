@@ -20,9 +20,8 @@ from mesh.analysis.status.population import Callee, Group, Population
 from mesh.indexes import target_term
 from mesh.kinds.base import required
 from mesh.kinds.policy_structs import REQUESTS
-from mesh.policy.initial import ranked_item
 from mesh.policy.matching.destination import resolve
-from mesh.policy.matching.proxy import Endpoint, item_of
+from mesh.policy.matching.proxy import Endpoint, item_of, ranked_item
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules, match_rank
 from mesh.policy.merging.merge import collects, hash_matches
 from mesh.policy.merging.outbound import outbound_entries

@@ -13,7 +13,7 @@ from mesh.analysis.status.overrides import (
 from mesh.features import Feature
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.policy.fallbacks import is_fallback_policy
-from mesh.policy.initial import PREFIXES, is_default_policy
+from mesh.policy.initial import initial_kinds, is_default_policy
 from mesh.policy.matching.proxy import same_zone
 from mesh.reader import NoResources, Reader
 from mesh.resource import Resource
@@ -30,7 +30,7 @@ def pending_policies(reader: Reader) -> list[str]:
     return [
         f"{kind} {mesh.name}/{name}"
         for mesh in MESH.list(reader)
-        for kind in PREFIXES
+        for kind in initial_kinds()
         for name in overridden_in_kuma(mesh, reader.list(kind, mesh.name))
     ]
 

@@ -222,6 +222,7 @@ DATAPLANE = Kind(
     singular="Dataplane",
     plural="Dataplanes",
     spec_type=Dataplane,
+    selectors=("reachableBackends", "reachableServices"),
     wrapped=False,
     kds=Kds.ZONE_TO_GLOBAL,
     has_insight="DataplaneInsight",

@@ -249,6 +249,7 @@ MESH_GATEWAY = Kind(
     singular="Mesh Gateway",
     plural="Mesh Gateways",
     spec_type=MeshGateway,
+    selectors=("hostname",),
     wrapped=False,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate,

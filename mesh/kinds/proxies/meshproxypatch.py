@@ -312,6 +312,7 @@ KIND = PolicyKind(
     name="MeshProxyPatch",
     path="meshproxypatches",
     spec_type=MeshProxyPatch,
+    selectors=("match",),
     config_type=PolicyConfig,
     arg="meshproxypatch",
     arg_aliases=("meshproxypatches",),

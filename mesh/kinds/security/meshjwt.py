@@ -240,6 +240,7 @@ KIND = PolicyKind(
     name="MeshJWT",
     path="meshjwts",
     spec_type=MeshJWT,
+    selectors=("providers", "allow"),
     config_type=PolicyConfig,
     arg="meshjwt",
     singular="Mesh JWT",

@@ -122,6 +122,7 @@ KIND = PolicyKind(
     name="MeshTrafficPermission",
     path="meshtrafficpermissions",
     spec_type=MeshTrafficPermission,
+    selectors=("allow", "allowWithShadowDeny", "deny"),
     config_type=PolicyConfig,
     arg="meshtrafficpermission",
     singular="Mesh Traffic Permission",

@@ -272,6 +272,7 @@ MESH_EXTERNAL_SERVICE = Kind(
     singular="Mesh External Service",
     plural="Mesh External Services",
     spec_type=MeshExternalService,
+    selectors=("subjectAltNames",),
     status_type=MeshExternalServiceStatus,
     is_destination=True,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,

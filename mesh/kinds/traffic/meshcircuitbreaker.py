@@ -247,6 +247,7 @@ KIND = PolicyKind(
     name="MeshCircuitBreaker",
     path="meshcircuitbreakers",
     spec_type=MeshCircuitBreaker,
+    initial_names=("mesh-circuit-breaker-all", "zz-outlier-detection"),
     config_type=PolicyConfig,
     configures_clusters=True,
     arg="meshcircuitbreaker",

@@ -396,6 +396,7 @@ KIND = PolicyKind(
     name="MeshHTTPRoute",
     path="meshhttproutes",
     spec_type=MeshHTTPRoute,
+    selectors=("hostnames",),
     config_type=PolicyConfig,
     arg="meshhttproute",
     singular="Mesh HTTP Route",

@@ -425,6 +425,7 @@ KIND = PolicyKind(
     name="MeshLoadBalancingStrategy",
     path="meshloadbalancingstrategies",
     spec_type=MeshLoadBalancingStrategy,
+    initial_names=("zz-least-request",),
     config_type=PolicyConfig,
     configures_clusters=True,
     arg="meshloadbalancingstrategy",

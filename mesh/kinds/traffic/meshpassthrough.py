@@ -142,6 +142,7 @@ KIND = PolicyKind(
     name="MeshPassthrough",
     path="meshpassthroughs",
     spec_type=MeshPassthrough,
+    selectors=("appendMatch",),
     config_type=PolicyConfig,
     arg="meshpassthrough",
     singular="Mesh Passthrough",

@@ -191,6 +191,7 @@ KIND = PolicyKind(
     name="MeshTimeout",
     path="meshtimeouts",
     spec_type=MeshTimeout,
+    initial_names=("mesh-timeout-all", "mesh-timeout-to-all", "mesh-gateways-timeout-all"),
     config_type=PolicyConfig,
     arg="meshtimeout",
     singular="Mesh Timeout",

@@ -17,9 +17,11 @@ from msgspec.structs import replace
 
 from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
+from mesh.features import Feature
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.policy.initial import is_default_policy
 from mesh.policy.limits import ITEMS_KEPT
 from mesh.policy.metadata import Meta, Origin, Role
 from mesh.policy.producers import confine_spec
@@ -214,3 +216,12 @@ def any_proxy(mesh: str, zone: str) -> Proxy:
     """Return a placeholder proxy without name or endpoints, to find the policies that select all proxies of a zone."""
     labels = {ORIGIN: "zone", ZONE: zone} if zone else {}
     return Proxy(Meta("Dataplane", mesh, "", labels), ())
+
+
+def ranked_item(reader: Reader, policy: Resource) -> Item:
+    """Return `item_of(policy)` for comparing its precedence: an initial policy is marked as yielding to all others."""
+    item = item_of(policy)
+    is_initial = is_default_policy(policy.kind, policy.mesh, item.meta.display_name)
+    if is_initial and Feature.INITIAL_POLICIES_LAST.is_enabled(reader):
+        return changed(item, meta=changed(item.meta, yields=True))
+    return item

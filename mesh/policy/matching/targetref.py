@@ -12,8 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from mesh.policy.binding import BINDABLE_KINDS, Conflict, binding_policies, describe, find_conflict
-from mesh.policy.initial import ranked_item
-from mesh.policy.matching.proxy import Endpoint, Proxy, has_tags, item_of, proxy_of, same_zone
+from mesh.policy.matching.proxy import Endpoint, Proxy, has_tags, item_of, proxy_of, ranked_item, same_zone
 from mesh.policy.metadata import Meta, Role, kri
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import Item, TargetRef, target_of

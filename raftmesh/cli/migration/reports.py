@@ -15,7 +15,7 @@ from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.documents.codec import decode
 from mesh.documents.field_diff import of_document
 from mesh.kinds.removed import REMOVED
-from mesh.policy.initial import PREFIXES
+from mesh.policy.initial import initial_kinds
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh.cli.errors import CommandError
@@ -225,9 +225,8 @@ def _counts(migration: Migration) -> Iterator[str]:
 
 def _beginning_to_count(migration: Migration) -> list[str]:
     """Return the source's own policies that lose to an initial one there. Translations leave such fields out."""
-    items = (
-        item for item in migration.of("create", "update", "keep") if item.key.kind in ("Mesh", *PREFIXES)
-    )
+    kinds = ("Mesh", *initial_kinds())
+    items = (item for item in migration.of("create", "update", "keep") if item.key.kind in kinds)
     resources = (decode(item.operation["resource"]) for item in items if item.operation)
     # A view without a cluster version ranks policies as Kuma does.
     return pending_policies(View.of(each for each in resources if TRANSLATED_FROM not in each.labels))

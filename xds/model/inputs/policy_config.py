@@ -19,9 +19,8 @@ from mesh.admission.initial_timeouts import flag_timeouts
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.binding import flag_binding_opa
 from mesh.policy.fallbacks import deactivate_fallback
-from mesh.policy.initial import ranked_item
 from mesh.policy.matching.destination import resolve
-from mesh.policy.matching.proxy import Proxy, proxy_in
+from mesh.policy.matching.proxy import Proxy, proxy_in, ranked_item
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
 from mesh.policy.merging.inbound import InboundRules, from_entries, inbound_rules
 from mesh.policy.merging.last_match import are_disjoint, small_alternatives

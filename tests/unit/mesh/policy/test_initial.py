@@ -9,7 +9,7 @@ from mesh.admission.defaults import default_documents
 from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.analysis.status.statuses import Statuses
 from mesh.features import NEWEST, version_record
-from mesh.policy.initial import PREFIXES
+from mesh.policy.initial import initial_kinds, initial_names
 from mesh.policy.inspection.provenance import sections_of
 from mesh.view import View
 from tests.support.mesh.analysis.running import context_of
@@ -103,5 +103,5 @@ def test_inspection_shows_the_values_of_the_users_policies():
 
 def test_the_names_are_those_of_the_policies_of_a_new_mesh():
     documents = (*default_documents("m", is_3_0=False), *default_documents("m", is_3_0=True))
-    names = {(kind, f"{prefix}-m") for kind, prefixes in PREFIXES.items() for prefix in prefixes}
+    names = {(kind, name) for kind in initial_kinds() for name in initial_names(kind, "m")}
     assert names == {(document["type"], document["name"]) for document in documents}
