@@ -11,6 +11,7 @@ import gc
 import inspect
 import os
 import sys
+import uuid
 from collections import Counter
 from collections.abc import Iterator
 
@@ -102,6 +103,14 @@ def _unit_tests_do_no_io(request: pytest.FixtureRequest) -> Iterator[None]:
         assert not _io_seen, "a test with sockets or processes belongs in tests/integration"
     elif request.node.get_closest_marker("cpu_bound"):
         assert not _io_seen, "a slow test with sockets or processes needs the marker `process` or `envoy`"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _own_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Keep the caches of runners away from the developer's home, and from the runners of other modules."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / f"state-{uuid.uuid4().hex[:8]}"))
+        yield
 
 
 @pytest.fixture(scope="module", autouse=True)
