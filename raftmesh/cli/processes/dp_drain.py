@@ -129,11 +129,8 @@ def drain(
         read_stats = partial(_local_stats, directory)
         ending = "raftmesh dp drain --end"
     if end:
-        show(
-            output,
-            {"name": name, "drained": False},
-            f"{name} is not drained; it gets calls while it is ready",
-        )
+        text = f"{name} is not drained; it gets calls while it is ready"
+        show(output, {"name": name, "drained": False}, text)
         return
     why_busy = _wait_until_idle(read_stats, wait_s)
     show(

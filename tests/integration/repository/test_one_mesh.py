@@ -44,7 +44,7 @@ class Rule(NamedTuple):
 
 RULES = {
     "mesh-mtls": Rule(
-        pattern=r'\bmtls"?(:| =)',
+        pattern=r'(?<!defaults\.)\bmtls"?(:| =)',
         example="mtls: {enabledBackend: ca}",
         remedy="use `raftmesh mesh init`",
         exceptions=ALSO_MESH_MTLS,

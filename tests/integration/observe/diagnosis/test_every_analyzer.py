@@ -684,8 +684,14 @@ def expected_places(name: str) -> set[str]:
 
 
 def fits_in_files(example: Example) -> bool:
-    """Return whether `lint` can be given the whole state. Copies from other clusters and records are not files."""
-    return all(isinstance(stored, dict) for stored in example.stored)
+    """Return whether `lint` can be given the whole state. Copies from other clusters and records are not files.
+
+    Neither is the former version of the written resource: files must not declare a resource twice.
+    """
+    documents = [stored for stored in example.stored if isinstance(stored, dict)]
+    keys = [decode(document).key for document in documents]
+    is_update = example.written is not None and decode(example.written).key in keys
+    return len(documents) == len(example.stored) and not is_update
 
 
 def is_custom_resource(example: Example) -> bool:
