@@ -122,7 +122,8 @@ def client_matches(policy: Item, *names: str) -> Iterator[tuple[str, Match]]:
         for name in names:
             for position, match in enumerate(rule["default"].get(name) or ()):
                 spend(1)
-                yield f"spec.rules[{index}].default.{name}[{position}]", match
+                if match or name == "deny":  # an empty entry allows nobody
+                    yield f"spec.rules[{index}].default.{name}[{position}]", match
 
 
 def _allowed_clients(policy: Item) -> Iterator[tuple[str, dict[str, str], Match]]:

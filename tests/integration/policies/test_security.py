@@ -22,7 +22,7 @@ from chaos.waiting import eventually
 from cp.pki.certificates.ca_backends import backend_of
 from cp.pki.certificates.x509 import Ca
 from tests.support.policies.fixtures import show_logs
-from tests.support.policies.harness import DEADLINE_S, HOST, Seen, Services
+from tests.support.policies.harness import DEADLINE_S, HOST, MESH, Seen, Services
 from tests.support.policies.security import Secured, allowing
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -131,6 +131,25 @@ async def test_meshtrafficpermission_allows_or_denies_by_spiffe_id(
         )
         await statuses(mesh, (status, 200))
     await mesh.settled()
+
+
+@pytest.mark.parametrize("action", ["allow", "allowWithShadowDeny", "deny"])
+async def test_a_stored_entry_without_a_matcher_lets_nobody_in(mesh: Services, action: str) -> None:
+    everybody = by_identity(allow=("Prefix", "spiffe://default/"))
+    rules = [{"default": {action: [{}]}}, *(everybody["rules"] if action == "deny" else ())]
+    stored = {
+        "type": "MeshTrafficPermission",
+        "mesh": MESH,
+        "name": "tried",
+        "spec": {**AT_V1, "rules": rules},
+    }
+    async with mesh.policy("MeshTrafficPermission", {**AT_V1, **everybody}):
+        await statuses(mesh, (200, 200))
+        await mesh.call(
+            "POST", "/transactions", {"operations": [{"op": "put", "resource": stored, "lenient": True}]}
+        )
+        await statuses(mesh, (403, 200))
+        await mesh.settled()
 
 
 async def test_meshtrafficpermission_by_identity_applies_to_tcp(mesh: Services) -> None:

@@ -42,6 +42,7 @@ from xds.model.limits import SHARED_SERVER_NAMES_MAX
 KIND = "MeshTrafficPermission"
 ALLOW, DENY, SHADOW_DENY = "Allow", "Deny", "AllowWithShadowDeny"
 ANY_ID = SpiffeIDMatch("Prefix", "")
+_EVERYBODY = Match(SpiffeIDMatch("Prefix", "spiffe://"))
 Aliases = tuple[tuple[str, tuple[str, ...]], ...]
 """Each SPIFFE ID of each client, sorted, with all IDs by which that client may be known."""
 
@@ -125,7 +126,17 @@ def _from_elements(ctx: Context, mesh: str, items: Sequence[Item], zone: str) ->
 
 def _rules(items: Sequence[Item]) -> list[Rule]:
     configs = [{**rule.config, "kri": rule.source.meta.kri} for rule in inbound_rules(KIND, items).rules]
-    return msgspec.convert(configs, list[Rule])
+    return list(map(_with_matchers, msgspec.convert(configs, list[Rule])))
+
+
+def _with_matchers(rule: Rule) -> Rule:
+    """Make a stored entry without a matcher, which Envoy would reject, allow nobody or deny everybody."""
+    allow, shadow = (
+        tuple(match for match in matches if match.spiffe_id or match.sni)
+        for matches in (rule.allow, rule.allow_with_shadow_deny)
+    )
+    deny = tuple(match if match.spiffe_id or match.sni else _EVERYBODY for match in rule.deny)
+    return Rule(rule.kri, deny, allow, shadow)
 
 
 def _merged(ctx: Context, mesh: str, items: Sequence[Item], zone: str) -> Permissions:
