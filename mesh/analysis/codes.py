@@ -338,6 +338,10 @@ CODES: dict[str, Code] = {
         "let its callers use a Dataplane with a ZoneEgress listener, which enforces permissions, or set "
         "routing.defaultForbidMeshExternalServiceAccess",
     ),
+    "denial-overruled": Code(
+        "warning",
+        "delete that permission, because a call that no permission allows is denied; or use `deny` in `rules`",
+    ),
     "denial-by-label": Code(
         "warning",
         "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",

@@ -9,17 +9,21 @@ from typing import NamedTuple
 
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER
 from mesh.analysis.context import AnalysisContext
+from mesh.analysis.grants import TargetPermissions
+from mesh.analysis.status.binding import ALLOWING, client_matches, covers
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
+from mesh.naming import domain_prefix
 from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_in
-from mesh.policy.matching.targetref import consider
+from mesh.policy.matching.targetref import consider, ordered_policies
 from mesh.policy.metadata import Meta, Role
-from mesh.policy.values import Item, target_of
+from mesh.policy.values import Item, elements, target_of
 from mesh.proxies.coverage import (
     has_issuing_identity,
     has_mesh_ca,
@@ -88,6 +92,7 @@ def gaps(policy: Resource, context: AnalysisContext) -> Iterator[Gap]:
         foreseen = _foreseen_ports(context, item_of(policy))
         yield from _at_ports(view, policy, [*context.shared(_permissive_ports, mesh), *foreseen])
     yield from _at_external_services(policy, context)
+    yield from _overruled(view, policy)
     if not has_issuing_identity(view, mesh):
         yield from _by_labels(policy, context)
 
@@ -275,6 +280,59 @@ def _denied_services(denial: Resource) -> list[str]:
         *((client.tags or {}).get(SERVICE_TAG) or client.name or "" for client in clients),
         *(match.spiffe_id.value.rpartition("/")[2] for match in matches if match.spiffe_id),
     ]
+
+
+# --- permissions for all clients -------------------------------------------------------------------
+
+
+def _overruled(view: Reader, denial: Resource) -> Iterator[Gap]:
+    """Yield a gap if a denial of all clients yields to a permission for all clients that is no more specific."""
+    item = item_of(denial)
+    if _action_for_all(item) != "Deny" or item.meta.authority:
+        return
+    target = target_of(item)
+    policies = [
+        policy
+        for policy in ordered_policies(view, PERMISSION, denial.mesh)
+        if not policy.meta.shadow and _applies_wherever(policy, item)
+    ]
+    if by_identity := [policy for policy in policies if policy.spec.get("rules")]:
+        allowing = [policy for policy in by_identity if _allows_trust_domain(view, policy)]
+        if allowing and target["kind"] != "Mesh":
+            # A denial for certain proxies holds, unless `rules` are for certain proxies, too.
+            inbounds = [by_identity, *TargetPermissions(view, denial.mesh, target).inbounds]
+            tops = (target_of(other) for at in inbounds for other in at if other.spec.get("rules"))
+            allowing = allowing if any(top["kind"] != "Mesh" for top in tops) else []
+    else:
+        last = [policy for policy in policies if _action_for_all(policy)][-1:]
+        allowing = [policy for policy in last if _action_for_all(policy) != "Deny"]
+    for policy in allowing:
+        name = policy.meta.display_name
+        yield Gap("denial-overruled", f'is overruled by the {PERMISSION} "{name}", which allows all clients')
+
+
+def _applies_wherever(policy: Item, denial: Item) -> bool:
+    meta, target = policy.meta, target_of(policy)
+    return (
+        meta.written_in in ("", denial.meta.written_in)
+        and (meta.role is Role.SYSTEM or meta.namespace == denial.meta.namespace)
+        and (_is_for_all(policy) or target == target_of(denial))
+    )
+
+
+def _action_for_all(policy: Item) -> str:
+    """Return the action of a permission's last `from` entry for all clients, or ""."""
+    entries = [entry for entry in elements(policy, "from") if entry["targetRef"]["kind"] == "Mesh"]
+    return str(entries[-1]["default"].get("action")) if entries else ""
+
+
+def _allows_trust_domain(view: Reader, policy: Item) -> bool:
+    """Return whether the `rules` of a permission allow a whole trust domain of its own mesh."""
+    mesh = policy.meta.mesh
+    statuses = (identity.status for identity in MESH_IDENTITY.list(view, mesh))
+    domains = [mesh, *(status.trust_domain for status in statuses if status and status.trust_domain)]
+    everybody = [{"spiffeID": {"type": "Prefix", "value": domain_prefix(domain)}} for domain in domains]
+    return any(covers(match, each) for _, match in client_matches(policy, *ALLOWING) for each in everybody)
 
 
 # --- labels ----------------------------------------------------------------------------------------

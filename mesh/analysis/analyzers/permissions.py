@@ -27,6 +27,7 @@ PERMISSION = "MeshTrafficPermission"
     "policy-at-gateway",
     "denial-in-permissive-mode",
     "denial-of-external-service",
+    "denial-overruled",
     "denial-by-label",
     inputs=[PERMISSION, "MeshTLS"],
     affected_by=["Mesh", "MeshIdentity"],

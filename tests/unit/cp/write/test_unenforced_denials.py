@@ -130,6 +130,37 @@ def test_a_denial_is_accepted_if_the_permissive_ports_are_others_or_it_closes_th
     assert refusal(view, PutOp(binding)) == ""
 
 
+def allowing(name: str, target: Document = ALL, prefix: str = "spiffe://default/") -> Document:
+    rules = [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": prefix}}]}}]
+    return of_mesh("MeshTrafficPermission", name, targetRef=target, rules=rules)
+
+
+def allowing_by_tags(name: str) -> Document:
+    entries = [{"targetRef": ALL, "default": {"action": "Allow"}}]
+    return of_mesh("MeshTrafficPermission", name, targetRef=ALL, **{"from": entries})
+
+
+@pytest.mark.parametrize(
+    ("stored", "policy", "is_overruled"),
+    [
+        ([allowing("all")], denial(), True),
+        ([allowing("all")], denial() | {"labels": {BINDING: "true"}}, False),
+        ([allowing("all")], denial(BY_LABEL), False),
+        ([allowing("all"), allowing("one", of_service("web"), "spiffe://default/a")], denial(BY_LABEL), True),
+        ([allowing("all", BY_LABEL)], denial(BY_LABEL), True),
+        ([allowing("all", BY_LABEL)], denial(), False),
+        ([allowing("all", prefix="spiffe://default/web")], denial(), False),
+        ([allowing("all", prefix="spiffe://partner/")], denial(), False),
+        ([allowing_by_tags("all")], denial(), True),
+        ([allowing_by_tags("yields")], denial(), False),
+        ([allowing_by_tags("all")], denial(BY_LABEL), False),
+    ],
+)
+def test_a_denial_of_all_clients_is_refused_only_if_all_stay_allowed(stored, policy, is_overruled):
+    reason = refusal(strict_view(mesh(**MTLS), WEB, *stored), PutOp(policy))
+    assert ('overruled by the MeshTrafficPermission "all"' in reason) if is_overruled else not reason
+
+
 def test_the_denial_of_a_namespace_does_not_block_external_services():
     labels = {"k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "workload-owner"}
     view = strict_view(mesh(**MTLS), denial())
