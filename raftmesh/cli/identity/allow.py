@@ -89,6 +89,7 @@ def allow(
 
     It writes a MeshTrafficPermission with the caller's SPIFFE ID. In a zone, it applies to the services of that zone;
     on Global, to those of all zones. The permission for an external service applies at the egresses.
+    A removal without --to also removes the caller's permissions that this command wrote for single services.
     A removal fails, and changes nothing, if another permission would still allow the call.
     """
     service, separator, zone = caller.partition("@")
@@ -109,7 +110,11 @@ def allow(
     call = f"{callers} call {grant.server or 'all services'}"
     if remove:
         written = _write(client, _removal(client, grant), safeguards, reason or f"no longer allow {caller}")
-        lines = [f'{PERMISSION} "{result.name}" no longer lets {call}' for result in written.results]
+        lines = [
+            f'{PERMISSION} "{result.name}" no longer '
+            + (f"allows {callers}" if grant.includes(result.name) else f"lets {call}")
+            for result in written.results
+        ]
         return safeguards.report(client, written.guard, output, {"results": list(written.results)}, lines)
     _confirm_side_effects(grant, yes=safeguards.yes)
     put = _addition(client, grant)
@@ -148,7 +153,17 @@ class _Grant:
         if self.server or "@" not in self.caller:
             name += f"-to-{self.server or 'all'}"
         name = name.replace(EXTERNAL_PREFIX, "external-")
-        return name.replace("_", "-").replace("/", "-")
+        return _policy_name(name)
+
+    def includes(self, name: str) -> bool:
+        """Return whether this is for all services, and a policy has the name of the caller's grant for one."""
+        service = _policy_name(self.caller.partition("@")[0])
+        prefixes = (f"{service}-to-", f"{service}-of-{_policy_name(self.zone)}-to-")
+        return not self.server and name != self.name and name.startswith(prefixes)
+
+
+def _policy_name(text: str) -> str:
+    return text.replace("_", "-").replace("/", "-")
 
 
 def _resolve(client: Client, *, mesh: str, caller: str, server: str, remove: bool) -> _Grant:
@@ -297,7 +312,7 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
         # A copy from another control plane can only be changed there.
         if resource.origin not in ("", grant.origin) or not lists_caller(policy, grant.ids, *ALLOWING):
             continue
-        if name != grant.name and not permissions.is_dedicated(policy):
+        if name != grant.name and not grant.includes(name) and not permissions.is_dedicated(policy):
             continue
         stored = client.get(PERMISSION, name, mesh=grant.mesh)
         spec = without_caller(stored.document["spec"], grant.ids, grant.sni)
@@ -317,10 +332,9 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
             "enable it first (`raftmesh docs kuma/mtls`)"
         )
     if wider := _still_allowing(grant, permissions, afterwards):
-        raise CommandError(
-            f"nothing was removed: {PERMISSION} {', '.join(wider)} still lets {call}; "
-            "first edit or delete it, at the control plane where it was written"
-        )
+        names = ", ".join(sorted({f'"{policy.display_name}"' for policy in wider}))
+        steps = "".join(f"\n  {_how_to_change(grant, policy)}" for policy in wider)
+        raise CommandError(f"nothing was removed: {PERMISSION} {names} still lets {call}. First run:{steps}")
     if not operations:
         raise CommandError(f"nothing was removed: no {PERMISSION} lets {call}")
     return operations
@@ -328,8 +342,8 @@ def _removal(client: Client, grant: _Grant) -> list[Operation]:
 
 def _still_allowing(
     grant: _Grant, permissions: TargetPermissions, afterwards: Mapping[str, Resource]
-) -> list[str]:
-    """Return the quoted names of the permissions that admit the caller after its removal."""
+) -> list[Resource]:
+    """Return the permissions that admit the caller after its removal."""
     kept = {name: item_of(resource) for name, resource in afterwards.items()}
     inbounds = [
         [kept[policy.meta.name] for policy in policies if policy.meta.name in kept]
@@ -337,7 +351,27 @@ def _still_allowing(
     ]
     inbounds += permissions.of_future_inbounds(list(kept.values()))
     allowing = (policy for policies in inbounds for policy in admitting(policies, grant.ids, grant.sni))
-    return sorted({f'"{policy.meta.display_name}"' for policy in allowing})
+    return [afterwards[name] for name in sorted({policy.meta.name for policy in allowing})]
+
+
+def _how_to_change(grant: _Grant, policy: Resource) -> str:
+    """Return the command that takes the caller out of a permission, and where to run it."""
+    rest = without_caller(item_of(policy).spec, grant.ids, grant.sni)
+    verb = "edit" if rest.get("rules") or rest.get("from") else "delete"
+    origin = policy.origin or grant.origin
+    place = (
+        "on Global"
+        if origin == "global"
+        else f"in the zone {policy.zone}"
+        if origin != grant.origin
+        else "here"
+    )
+    step = f"{verb} meshtrafficpermission {policy.display_name}"
+    if policy.namespace:
+        step = f"kubectl {step} -n {policy.namespace}"
+    else:
+        step = f"raftmesh {step} --mesh {grant.mesh}"
+    return f"{place}: `{step}`" + (", or delete it" if verb == "edit" else "")
 
 
 def _write(client: Client, operations: Sequence[Operation], safeguards: Safeguards, reason: str) -> Written:

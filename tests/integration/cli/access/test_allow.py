@@ -7,6 +7,7 @@ from chaos.waiting import eventually
 from mesh.policy.binding import PERMISSION
 from raftmesh.cli.processes.dp_dataplane import egress_dataplane
 from tests.support.cli.running import Cli
+from tests.support.cp.auth.endpoints import store
 from tests.support.cp.worker import Api
 
 
@@ -124,7 +125,21 @@ async def test_a_removal_fails_while_another_permission_allows_the_call(api: Api
     await api.delete("/meshes/default/dataplanes/db")
     assert '"allow-all", "web-to-all" still lets web call db' in await refusal("--to", "db")
     await api.delete("/meshes/default/meshtrafficpermissions/allow-all")
-    assert '"web-to-db" still lets web' in await refusal()
+    assert "here: `raftmesh delete meshtrafficpermission web-to-all --mesh default`" in await refusal(
+        "--to", "db"
+    )
+    assert (await cli("mesh", "allow", "web", "--remove", "--yes", api=api)).status == 0
+    assert await permission_names(api) == set()
+
+
+async def test_a_removal_names_the_control_plane_of_the_permission_that_remains(api: Api, cli: Cli) -> None:
+    await with_database(api, cli)
+    assert (await cli("mesh", "allow", "web", "--to", "db", api=api)).status == 0
+    own = (await api.get("/meshes/default/meshtrafficpermissions/web-to-db")).json
+    labels = {"kuma.io/origin": "global", "kuma.io/display-name": "web-to-db"}
+    await store(api, policy(PERMISSION, "web-to-db-hash", **own["spec"]) | {"labels": labels})
+    ran = await cli("mesh", "allow", "web", "--to", "db", "--remove", api=api)
+    assert "on Global: `raftmesh delete meshtrafficpermission web-to-db --mesh default`" in ran.err
 
 
 async def test_a_permission_that_a_denial_overrides_is_not_written(api: Api, cli: Cli) -> None:
