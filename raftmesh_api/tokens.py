@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 
@@ -84,12 +85,18 @@ class TokenPage(Model, frozen=True):
     next: str | None
 
 
+def is_whole_id(token_id: str) -> bool:
+    """Return whether a token's ID is a UUID, as those that raftmesh and Kuma generate are."""
+    return re.fullmatch(r"[0-9a-f]{8}(-?[0-9a-f]{4}){4}[0-9a-f]{8}", token_id) is not None
+
+
 class TokenRevocation(Model, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The tokens to revoke: the one with an `id`, or all that were issued for a `name` or by a user so far.
 
     Attributes:
         keep_issued: For a user's tokens, do not revoke the tokens and instances that were obtained with them.
         with_issued: Revoke those for any other type of token, too.
+        unrecorded: Revoke an ID or a name even if it matches no known token, as for one that was signed offline.
     """
 
     type: TokenType = ""
@@ -99,6 +106,7 @@ class TokenRevocation(Model, frozen=True, forbid_unknown_fields=True, omit_defau
     issued_by: Annotated[str, Meta(max_length=512)] = ""
     keep_issued: bool = False
     with_issued: bool = False
+    unrecorded: bool = False
 
     @property
     def user(self) -> str:

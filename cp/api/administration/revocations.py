@@ -12,6 +12,7 @@ from aiohttp import web
 
 from cp.api.administration.proxy_access import enforcement_warnings
 from cp.api.administration.revocation_lists import TITLE, ListWriter
+from cp.api.administration.revocation_targets import missed_target
 from cp.api.administration.token_holders import until_refused
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_request
@@ -19,7 +20,7 @@ from cp.api.requests.auth import claims_of, token_of, user_of
 from cp.api.requests.kinds import may_see
 from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
-from cp.auth.issued.holders import Holder
+from cp.auth.issued.holders import Holder, holders
 from cp.auth.issued.obtained import (
     Commits,
     descendants,
@@ -48,6 +49,7 @@ from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.coverage import has_mtls
+from mesh.proxies.credential import credential_in
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
@@ -89,6 +91,8 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
         raise Problem(
             409, TITLE, f'name: "{asked.name}" has the token of its pod; delete the pod to revoke it'
         )
+    if not (asked.issued_by or asked.unrecorded) and (miss := await _miss(request, context, asked, keys)):
+        raise Problem(404, TITLE, f"nothing was revoked: {miss}")
     writer = ListWriter.of(request, context)
     if not asked.issued_by:
         # The user is revoked first, and so cannot issue further tokens meanwhile.
@@ -96,6 +100,31 @@ async def revoke_tokens(request: web.Request, context: Context) -> RevokedTokens
         await writer.change_tokens(keys, change, f"revoke {(asked.id or asked.name)[:200]}")
     audit_request(request, "token-revoked", **msgspec.to_builtins(asked))
     return await _cascade_revocation(request, writer, asked, keys)
+
+
+async def _miss(request: web.Request, context: Context, asked: TokenRevocation, keys: Keys) -> str:
+    """Return why a revocation by ID or name would miss its target, or ""."""
+    view = await context.live.confirmed()
+    if keys.mesh and MESH.get(view, "", keys.mesh) is None:
+        return ""  # the write reports it
+    commits = list(context.live.history.oldest_first(context.live.history.base_index))
+    zone = "" if context.config.mode == "global" else context.zone
+    meshes = [] if keys == USER else [mesh.name for mesh in MESH.list(view) if keys.mesh in ("", mesh.name)]
+    found = await asyncio.to_thread(
+        lambda: [holder for mesh in meshes for holder in holders(view, commits, mesh, zone)]
+    )
+    found = [holder for holder in found if holder.insight.mesh == keys.mesh]
+    token = ISSUED_TOKEN.get(view, asked.id)
+    # The holder of a mesh's key can sign a token with the ID of another.
+    is_in_use = any(credential_in(holder.insight).id == asked.id for holder in found)
+    if token is not None and keys_of(token) != keys and not is_in_use:
+        own_list = keys_of(token).revocation_lists[0]
+        if may_see(request, context, KINDS[own_list.kind], own_list):
+            return (
+                f"id: the recorded token has another type or mesh; run `raftmesh revoke token --id {token.id}`. "
+                "If you mean another token with the same ID, add --unrecorded"
+            )
+    return await asyncio.to_thread(missed_target, view, asked, keys, found)
 
 
 async def _cascade_revocation(
@@ -125,7 +154,7 @@ async def _cascade_revocation(
         audit_request(request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name)
 
     view = context.live.view
-    warnings = _warnings(request, context, asked, keys)
+    warnings = _warnings(context, asked, keys)
     warnings += _remaining_tokens(usable(view, obtained, context.live.clock.now()))
     warnings += _remaining_instances(writer, ended)
     warnings += _remaining_members(view, [*_named(asked, keys, view), *obtained])
@@ -256,20 +285,13 @@ def _still_valid(issuer: str, failures: list[Problem]) -> Problem:
     return Problem(failures[0].status, TITLE, f'some tokens of "{issuer}" may still be valid: {reasons}')
 
 
-def _warnings(request: web.Request, context: Context, asked: TokenRevocation, keys: Keys) -> list[str]:
+def _warnings(context: Context, asked: TokenRevocation, keys: Keys) -> list[str]:
     """Return warnings about the access that remains after a revocation."""
     view = context.live.view
     warnings = []
     token = ISSUED_TOKEN.get(view, asked.id)
     if token is not None and keys_of(token) != keys:
-        # This is no error, because the holder of a mesh's key can sign a token with the ID of another.
-        own_list = keys_of(token).revocation_lists[0]
-        if may_see(request, context, KINDS[own_list.kind], own_list):
-            warnings.append(
-                "the recorded token with this ID has another type or mesh, so this did not revoke it; "
-                f"run `raftmesh revoke token --id {token.id}`"
-            )
-        return warnings
+        return []
     user = _user_of(asked, keys, view)
     # A cluster that was upgraded or migrated lacks this record, whichever profile it uses now.
     if (issuer := asked.issued_by or asked.user) and STRICT_PROFILE.stored(view) is None:
@@ -287,9 +309,16 @@ def _warnings(request: web.Request, context: Context, asked: TokenRevocation, ke
             "client certificates stay valid; remove the user's from apiServer.auth.clientCertsDir"
         )
     if asked.name and not asked.user:
-        warnings.append(
-            f"{asked.type} tokens that were generated without a name stay valid; revoke them by id"
+        nameless = (
+            each
+            for each in ISSUED_TOKEN.values(view)
+            if (each.type, each.mesh, each.name) == (asked.type, asked.mesh, "")
         )
+        if ids := [each.id for each in usable(view, nameless, context.live.clock.now())]:
+            warnings.append(
+                f"these tokens have no name, so their holders can still connect under this one: {some_of(ids)}; "
+                "revoke them by id"
+            )
         if context.config.mode == "global":
             warnings.append(
                 "zones that run Kuma check the tokens of their proxies only for revocations by id"

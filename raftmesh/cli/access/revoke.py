@@ -16,7 +16,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import pluralize, show
 from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
-from raftmesh_api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType
+from raftmesh_api.tokens import REVOKE_TOKENS, TokenRevocation, TokenType, is_whole_id
 from raftmesh_api.transport.join_token import unverified_claims
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 
@@ -42,12 +42,23 @@ class TokenFlags:
     name: str = flag("--name", default="", help="all tokens that were issued for this name so far")
     token_id: str = flag("--id", default="", help="the token with this jti claim")
     with_issued: bool = flag("--with-issued", is_flag=True, help=_WITH_ISSUED)
+    unrecorded: bool = flag(
+        "--unrecorded",
+        is_flag=True,
+        help="also if no known token matches, as for one that was signed offline",
+    )
 
     def request(self, token_type: TokenType, mesh: str = "", *, keep_issued: bool = False) -> TokenRevocation:
         """Return the body of the request."""
         exclusive({"--name": self.name, "--id": self.token_id}, required=True)
         return TokenRevocation(
-            token_type, mesh, self.token_id, self.name, keep_issued=keep_issued, with_issued=self.with_issued
+            token_type,
+            mesh,
+            self.token_id,
+            self.name,
+            keep_issued=keep_issued,
+            with_issued=self.with_issued,
+            unrecorded=self.unrecorded,
         )
 
 
@@ -121,7 +132,8 @@ def _request_for_file(path: str) -> TokenRevocation:
     kind = next((kind for claim, kind in _TYPE_BY_CLAIM.items() if claim in claims), None)
     if not kind or not claims.get("jti"):
         raise CommandError(f"--file {path}: must hold a user, dataplane or zone token with an id (jti)")
-    return TokenRevocation(kind, mesh=str(claims.get("Mesh", "")), id=str(claims["jti"]))
+    token_id = str(claims["jti"])
+    return TokenRevocation(kind, str(claims.get("Mesh", "")), token_id, unrecorded=not is_whole_id(token_id))
 
 
 def _revoke(connection: Connection, body: TokenRevocation, output: str) -> None:

@@ -50,7 +50,10 @@ async def test_concurrent_revocations_at_two_replicas_are_all_stored(make_api: A
     first = await make_api()
     apis = (first, await make_api(first.store))
     answers = await asyncio.gather(
-        *(apis[n % 2].call("POST", PATH, {"type": "user", "id": str(n)}) for n in range(8))
+        *(
+            apis[n % 2].call("POST", PATH, {"type": "user", "id": str(n), "unrecorded": True})
+            for n in range(8)
+        )
     )
     assert await first.worker.live.wait_for(max(each.index for each in answers), 30)
     assert read_revocations(first.worker.live.view, USER).ids == set("01234567")
@@ -62,7 +65,7 @@ async def test_a_federated_zone_revokes_user_tokens_but_refers_dataplane_tokens_
     api = await make_api(RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpc://127.0.0.1:1")
     assert "revoke it there" in (await cli("revoke", "dataplane-token", "--id", "a", api=api)).err
     for each in "ab":
-        assert (await cli("revoke", "user-token", "--id", each, api=api)).err == ""
+        assert (await cli("revoke", "user-token", "--id", each, "--unrecorded", api=api)).err == ""
     assert read_revocations(api.worker.live.view, USER).ids == {"a", "b"}
 
 
@@ -172,3 +175,37 @@ async def test_global_revokes_the_real_name_of_an_instance_with_another_display_
     for name in ("alias", "alias-hash", "web-1"):
         response = await api.call("POST", "/meshes/default/revoked-instances", {"name": name})
         assert response.json["instance"]["name"] == "web-1"
+
+
+async def test_a_revocation_that_would_miss_its_target_fails_and_changes_nothing(cli, quick_api):
+    api = quick_api
+    await store(api, {"type": "Mesh", "name": "other"})
+    token_id = unverified_claims(await issued(api, "dataplane"))["jti"]
+    for kind in ("user", "zone"):
+        await issued(api, kind)
+    await holder(api, "kd-1", "nameless")
+    for arguments, remedy in (
+        (("dataplane-token", "--id", token_id[:7]), f"did you mean {token_id}?"),
+        (("dataplane-token", "--id", token_id, "-m", "other"), f"revoke token --id {token_id}"),
+        (("dataplane-token", "--name", "dp"), "did you mean kd-1?"),
+        (("dataplane-token", "--name", "dp-1", "-m", "other"), 'in the mesh "other"'),
+        (("dataplane-token", "--name", "kd-1"), "--id nameless"),
+        (("user-token", "--name", "jnae"), "did you mean jane?"),
+        (("user-token", "--id", token_id), "another type"),
+        (("zone-token", "--name", "defualt"), "did you mean default?"),
+    ):
+        ran = await cli("revoke", *arguments, api=api)
+        assert (ran.status, ran.out) == (1, "") and remedy in ran.err, (arguments, ran.err)
+    view = api.worker.live.view
+    assert not [each for each in view if "revocations" in each.name]
+
+    for arguments in (
+        ("dataplane-token", "--name", "dp-1"),
+        ("dataplane-token", "--name", "offline", "--unrecorded"),
+        ("dataplane-token", "--id", "0e6a2c1e-7c3d-4f0b-9d55-2f1f6f0d8a11"),
+        ("user-token", "--name", "oidc:joe"),
+    ):
+        ran = await cli("revoke", *arguments, api=api)
+        assert ran.status == 0 and "no name" not in ran.err, (arguments, ran.err)
+    await api.call("POST", "/tokens/dataplane", {"mesh": "default", "validFor": "1h"})
+    assert "have no name" in (await cli("revoke", "dataplane-token", "--name", "dp-1", api=api)).err

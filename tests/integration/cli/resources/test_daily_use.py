@@ -381,7 +381,7 @@ async def test_undoing_an_access_restriction_requires_an_explicit_commit_index(
     closed = of_mesh("MeshPassthrough", "closed", default={"passthroughMode": "None"})
     index = (await api.call("POST", "/transactions", [closed])).index
     await api.put("/meshes/default/meshtimeouts/slow", yaml.safe_load(timeout("slow", 9, team="web")))
-    assert (await cli("revoke", "user-token", "--name", "ann", api=api)).status == 0
+    assert (await cli("revoke", "user-token", "--name", "ann", "--unrecorded", api=api)).status == 0
     revocations = (await api.get("/global-secrets")).json
     assert ((await cli("undo", "--yes", api=api)).status, await seconds(api)) == (0, "7s")
     assert (await api.get("/global-secrets")).json == revocations

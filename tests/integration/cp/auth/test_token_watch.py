@@ -48,7 +48,7 @@ async def test_a_revocation_ends_open_streams(
             token = issue(api.worker.live.view, keys, claims, int(time.time()), 600)
             stream = asyncio.ensure_future(endpoints.outcome(path, token))
             await eventually(lambda: token in admitted or stream.done(), within_s=REACTION_S)  # noqa: B023
-            asked = {"type": TYPES[client], "mesh": keys.mesh}
+            asked = {"type": TYPES[client], "mesh": keys.mesh, "unrecorded": True}
             assert (await api.call("POST", "/tokens/revocations", asked | {by: "another"})).status == 200
             assert not stream.done(), stream.result()
             began = time.perf_counter()

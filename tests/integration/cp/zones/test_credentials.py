@@ -115,7 +115,11 @@ async def test_revoking_by_issuer_on_global_or_a_zone_invalidates_existing_token
         assert is_valid(west, token)
         assert (await cluster.call("POST", "/tokens/revocations", {"issuedBy": issuer})).status == 200
         await eventually(lambda token=token: not is_valid(west, token), within_s=REACTION_S)
-    await api.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": "later"})
+    await api.call(
+        "POST",
+        "/tokens/revocations",
+        {"type": "dataplane", "mesh": "default", "id": "later", "unrecorded": True},
+    )
     await eventually(lambda: "later" in tokens.read_revocations(view(west), KEYS).ids, within_s=REACTION_S)
     assert not is_valid(west, token)
     assert is_valid(west, await dataplane_token(west))

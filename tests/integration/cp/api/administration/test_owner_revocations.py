@@ -55,7 +55,7 @@ async def test_a_forged_expiry_in_a_mesh_revocation_list_does_not_reactivate_a_r
     token_id = await issue(api, "shop", eve)
     assert (await write_list(api, "shop", f"{token_id},expires:{token_id}:1", {})).status == 200
     assert (await revoke(api, type="user", name="eve")).status == 200
-    assert (await revoke(api, type="dataplane", mesh="shop", id="unrelated")).status == 200
+    assert (await revoke(api, type="dataplane", mesh="shop", id="0" * 32)).status == 200
     assert await status_of(api, token_id) == "revoked"
 
 
@@ -76,9 +76,9 @@ async def test_a_directly_written_revocation_list_is_rejected_above_the_revoked_
     assert "revoked instances" in (await write_list(api, "shop", ",".join(entries), {})).text
 
 
-async def test_revoking_a_token_id_in_the_wrong_mesh_warns_only_users_who_may_see_the_token(api: Api) -> None:
+async def test_revoking_a_token_id_in_the_wrong_mesh_fails_for_users_who_may_see_the_token(api: Api) -> None:
     token_id = await issue(api, "bank", await user(api, "bob", *OWNER_OF_BOTH))
-    assert "did not revoke it" in (await revoke(api, type="dataplane", mesh="shop", id=token_id)).text
+    assert "nothing was revoked" in (await revoke(api, type="dataplane", mesh="shop", id=token_id)).text
     eve = await user(api, "eve", *OWNER_OF_BOTH, ONLY_MESH + "shop")
     bob_id = (await api.get("/tokens?name=bob")).json["items"][0]["id"]
     assert (await revoke(api, eve, type="dataplane", mesh="shop", id=bob_id)).json == {"warnings": []}
@@ -136,4 +136,4 @@ async def test_administrators_can_still_revoke_after_a_mesh_owner_exhausts_its_r
         for mesh in MESHES:
             path, instance = f"/meshes/{mesh}/revoked-instances", {"name": "db-1", "zone": "default"}
             assert (await api.call("POST", path, instance, headers=headers)).status == status
-        assert (await revoke(api, headers, type="dataplane", mesh="bank", id="another")).status == status
+        assert (await revoke(api, headers, type="dataplane", mesh="bank", id="1" * 32)).status == status

@@ -105,7 +105,8 @@ async def test_revoking_an_issuer_warns_that_tokens_from_an_earlier_release_stay
     make_api: ApiFactory, revocation: dict[str, str]
 ) -> None:
     api, _ = await upgraded(make_api)
-    assert "an earlier release stay valid" in (await api.call("POST", "/tokens/revocations", revocation)).text
+    answer = await api.call("POST", "/tokens/revocations", revocation | {"unrecorded": True})
+    assert "an earlier release stay valid" in answer.text
 
 
 async def test_a_record_that_no_replica_can_read_is_reported_and_can_be_discarded(api: Api) -> None:
