@@ -158,7 +158,9 @@ def _check_complete(documents: Iterable[Document], unknown: Sequence[str], *, ha
     if gaps:
         remedy = "export as a user who may change them"
         if not has_secrets:
-            remedy = f"move them to Secrets, or add --include-secrets and {remedy}"
+            remedy = (
+                f"write the values into it, or {remedy}, with --include-secrets, which also prints all keys"
+            )
         raise CommandError(
             f"the export is incomplete, because these values may be credentials, and are {HIDDEN}: "
             f"{some_of(gaps, GAPS_NAMED_MAX)}. To get a file that can be applied, {remedy}"

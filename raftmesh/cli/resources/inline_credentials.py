@@ -1,27 +1,26 @@
 """Finds the keys and credentials that are written into a resource itself, and not into a Secret. Pure.
 
 Readers are denied every field that could hold one (mesh/redaction.py), such as the value of any header. An export that
-lacked all of those could not be applied, so it keeps the values whose names and contents show no sign of a credential.
+lacked all of those could not be applied, so it keeps the values that are evidently harmless, and no others.
 """
 
 import base64
-import contextlib
-import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mesh.redaction import HIDDEN, Hide, redacted_document, without_keys
+from mesh.redaction import HIDDEN, Hide, redacted_document
+from raftmesh.cli.resources import harmless_values
 
 _HIDDEN_BASE64 = base64.b64encode(HIDDEN.encode()).decode()
-_WORDS = r"authoriz|auth\b|passw|secret|credential|signature|cookie|bearer|token(?!s|_?bucket)|api.?key"
-_IN_NAME = re.compile(rf"{_WORDS}|key\b", re.IGNORECASE)
-# Also: the user of a URL, a signed URL, and the private parts of a JSON Web Key.
-_IN_TEXT = re.compile(rf'{_WORDS}|basic \S|://[^\s/]+@|[?&](key|sig)=|"[dk]"\s*:', re.IGNORECASE)
+_CODE = frozenset({"appendModifications", "rego", "agentConfig"})
+_FORMATS = ("plain", "format", "body")
+_PAYLOADS = ("send", "receive")
 
 
 def without_credentials(document: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a resource with the placeholder, which the API rejects, in place of each key and credential."""
-    return dict(_merged(document, redacted_document(document, Hide.ALL), ""))
+    """Return a resource with the placeholder, which the API rejects, in place of what may be a key or credential."""
+    keyless, redacted = (redacted_document(document, hide) for hide in (Hide.KEYS, Hide.ALL))
+    return dict(_merged(document, keyless, redacted, (), ""))
 
 
 def hidden_paths(value: Any, path: str = "") -> Iterator[str]:
@@ -36,29 +35,44 @@ def hidden_paths(value: Any, path: str = "") -> Iterator[str]:
         yield path
 
 
-def _merged(value: Any, redacted: Any, names: str) -> Any:
-    """Return a value with only its credentials redacted. `names` are those of the fields and headers around it."""
+def _merged(value: Any, keyless: Any, redacted: Any, fields: tuple[str, ...], name: str) -> Any:
+    """Return the redacted form of a value, with its harmless texts restored.
+
+    Args:
+        keyless: The value without its keys.
+        fields: The names of the fields that lead to it.
+        name: What it is the value of: the name of a header, tag or attribute, or the path of a JSON patch.
+    """
     if value == redacted:
         return value
     if isinstance(value, dict):
-        # The name of a header or attribute, or the path of a JSON patch, tells what the value beside it is.
-        around = [
-            names,
-            *(str(value.get(field, "")) for field in ("name", "key", "path") if "value" in value),
-        ]
-        return {name: _merged(value[name], redacted[name], " ".join([*around, name])) for name in value}
+        own = " ".join(str(value[field]) for field in ("name", "key", "path") if field in value)
+        names = {field: own if isinstance(member, str) else name for field, member in value.items()}
+        names |= {"value": f"{name} {own}".strip()}
+        return {
+            field: _merged(value[field], keyless[field], redacted[field], (*fields, field), names[field])
+            for field in value
+        }
     if isinstance(value, list):
-        return [_merged(item, other, names) for item, other in zip(value, redacted, strict=True)]
-    return redacted if _is_credential(value, names) else value
+        return [_merged(*forms, fields, name) for forms in zip(value, keyless, redacted, strict=True)]
+    text = harmless_values.decoded(value) if fields[-1] == "inline" else value
+    if harmless_values.is_public_key(text):
+        return value
+    is_url = redacted != HIDDEN
+    is_harmless = value == keyless and (
+        harmless_values.is_harmless_url(text) if is_url else _is_harmless(text, fields, name)
+    )
+    return value if is_harmless else redacted
 
 
-def _is_credential(text: str, names: str) -> bool:
-    if names.endswith(" inline"):
-        with contextlib.suppress(ValueError):
-            text = base64.b64decode(text).decode(errors="replace")
-    if without_keys(text) != text:
-        return True
-    # Policies in Rego speak of tokens, and certificates have random letters.
-    if " rego " in names or text.lstrip().startswith(("-----BEGIN CERTIFICATE", "-----BEGIN PUBLIC KEY")):
+def _is_harmless(text: str, fields: tuple[str, ...], name: str) -> bool:
+    # Free-form JSON has its names in its fields.
+    if any(map(harmless_values.suggests_credential, fields)):
         return False
-    return bool(_IN_NAME.search(names) or _IN_TEXT.search(text))
+    if not _CODE.isdisjoint(fields):
+        return harmless_values.is_harmless_code(text) and not harmless_values.suggests_credential(name)
+    if fields[-1] in _PAYLOADS:
+        return harmless_values.is_harmless_payload(text)
+    if fields[-1] in _FORMATS:
+        return harmless_values.is_harmless_format(text)
+    return harmless_values.is_harmless_value(text, name)
