@@ -12,8 +12,10 @@ but from analyzers; see cp/write/analysis.py.
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from itertools import islice
 
 from cp.http_errors import not_valid
@@ -24,12 +26,14 @@ from cp.write import lost_identities
 from cp.write.analysis import add_warnings
 from cp.write.checks import DELETE, PROCESS
 from cp.write.enforcement import binding, rollouts, unenforced
+from cp.write.operations import PutOp
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
 from dp.opa import find_opa, rego
 from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
+from mesh.admission.kuma_versions import changes_trust_domain, fixed_domain_error
 from mesh.admission.validation import validate_delete
 from mesh.analysis.analyzers import service_modes
 from mesh.confinement.format_syntax import format_errors
@@ -37,6 +41,7 @@ from mesh.documents.codec import DEFAULT_MESH
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
 from mesh.features import FEATURE_OF_KIND, Feature
+from mesh.formats.go_templates import TemplateError
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
@@ -48,6 +53,7 @@ from mesh.policy.binding import BINDABLE_KINDS
 from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies import initial_identity
 from mesh.proxies.coverage import has_mtls
+from mesh.proxies.identity import trust_domain
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
 from mesh.registry import KINDS, POLICY_KINDS
@@ -185,6 +191,21 @@ def _replace_initial_identity(plan: Plan) -> None:
             return
 
 
+def _check_trust_domains(plan: Plan) -> None:
+    """Refuse a new trust domain that would have no effect: permissions that name it would deny every call."""
+    for position, (operation, result) in enumerate(zip(plan.operations, plan.results, strict=True)):
+        identity = plan.view.get(*result.key) if result.key.kind == "MeshIdentity" else None
+        if identity is None or plan.own or not isinstance(operation, PutOp) or operation.lenient:
+            continue
+        fixed = identity.status and identity.status.trust_domain
+        if not fixed or not changes_trust_domain(identity, plan.base.get(*result.key)):
+            continue
+        with contextlib.suppress(TemplateError):
+            if trust_domain(replace(identity, status=None), plan.control_plane.zone) == fixed:
+                continue
+        raise plan.located(not_valid(PROCESS, [fixed_domain_error(fixed)]), position)
+
+
 def _skip_initial_policies(plan: Plan) -> None:
     """Drop the initial policies that a Mesh skips, if it replaces a new cluster's unused one and brings policies along.
 
@@ -301,6 +322,7 @@ BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
 )
 CHECK: Hooks[Callable[[Plan], None]] = Hooks(
     (initial_identity.KINDS, _replace_initial_identity),
+    ("MeshIdentity", _check_trust_domains),
     ("Mesh", _skip_initial_policies),
     ("Mesh", _check_provided_cas),
     (("Mesh", "MeshIdentity", *BINDABLE_KINDS), binding.check_mtls),

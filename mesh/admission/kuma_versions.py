@@ -19,9 +19,10 @@ from mesh.kinds.security.meshidentity import SpiffeId
 from mesh.kinds.traffic.meshpassthrough import MeshPassthrough
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource
+from mesh.resource import INITIAL_IDENTITY, Resource
 
 _SECOND_IDENTITY = "move to a second MeshIdentity with `raftmesh mesh migrate-identity --from NAME -f FILE`"
+_TRUST_DOMAIN = "spec.spiffeID.trustDomain"
 _PREFIXES = ("kuma.io/", "k8s.kuma.io/")
 _OF_USERS = frozenset({"kuma.io/workload", "kuma.io/kds-sync", "kuma.io/effect"})
 _OF_CONTROL_PLANE = frozenset(
@@ -72,7 +73,9 @@ def validation_errors(
     if isinstance(resource.spec, MeshPassthrough):
         yield from _domains_without_port(resource.spec)
     for path in _changed_templates(resource, previous):
-        yield FieldError(path, f"cannot be changed; {_SECOND_IDENTITY}")
+        # An export may replace the unused identity of a new cluster, which only the whole transaction tells.
+        if path != _TRUST_DOMAIN or INITIAL_IDENTITY not in stored:
+            yield FieldError(path, f"cannot be changed; {_SECOND_IDENTITY}")
 
 
 def _changed_templates(resource: Resource, previous: Resource | None) -> Iterator[str]:
@@ -80,20 +83,32 @@ def _changed_templates(resource: Resource, previous: Resource | None) -> Iterato
     if resource.kind == "MeshIdentity" and previous is not None:
         old, new = (identity.spec.spiffe_id or SpiffeId() for identity in (previous, resource))
         if old.trust_domain != new.trust_domain:
-            yield "spec.spiffeID.trustDomain"
+            yield _TRUST_DOMAIN
         if old.path != new.path:
             yield "spec.spiffeID.path"
 
 
-def edit_warnings(resource: Resource, previous: Resource | None) -> Iterator[str]:
+def changes_trust_domain(identity: Resource, previous: Resource | None) -> bool:
+    """Return whether an update changes the template of a MeshIdentity's trust domain."""
+    return _TRUST_DOMAIN in _changed_templates(identity, previous)
+
+
+def fixed_domain_error(fixed: str) -> FieldError:
+    """Return the error for an update that asks for another trust domain than the one that a MeshIdentity keeps."""
+    return FieldError(
+        _TRUST_DOMAIN,
+        f'cannot be changed, because this identity already has "{fixed}"; use that here and in the SPIFFE IDs of '
+        f"permissions, apply an export to a new cluster before its proxies start, or {_SECOND_IDENTITY}",
+    )
+
+
+def edit_warnings(resource: Resource, previous: Resource | None, *, is_global: bool) -> Iterator[str]:
     """Yield a warning for each change to a MeshIdentity's SPIFFE ID templates, which only Kuma 2.14 accepts."""
     for path in _changed_templates(resource, previous):
-        effect = (
-            "requests may fail until all proxies know the new IDs"
-            if path.endswith("path")
-            else "has no effect once status.trustDomain is set"
-        )
-        yield f"{path}: {effect}; {_SECOND_IDENTITY}"
+        if path != _TRUST_DOMAIN:
+            yield f"{path}: requests may fail until all proxies know the new IDs; {_SECOND_IDENTITY}"
+        elif is_global:
+            yield f"{path}: has no effect in zones where this identity is ready; {_SECOND_IDENTITY}"
 
 
 def _domains_without_port(passthrough: MeshPassthrough) -> Iterator[FieldError]:

@@ -12,6 +12,7 @@ from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.kinds.base import no_warnings, required
 from mesh.kinds.security.accessrole import AccessRole
 from mesh.kinds.traffic import meshglobalratelimit
+from mesh.policy.initial import is_default_policy
 from mesh.registry import KINDS, policies_with
 from mesh.resource import Resource
 
@@ -21,8 +22,11 @@ _KINDS_WITH_PATTERNS = policies_with(lambda kind: kind.pattern_warnings is not n
 @analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)
 def check_deprecations(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report deprecated fields and values with Kuma's messages, and other warnings specific to the resource kind."""
+    # The initial policies of a 2.14 mesh have `from`, which their user has not chosen.
+    is_initial = is_default_policy(resource.kind, resource.mesh, resource.name)
     for warning in validation.warnings(resource):
-        yield about(resource, "deprecated", "uses a discouraged form", warning)
+        if not (is_initial and warning.startswith("'from' field is deprecated")):
+            yield about(resource, "deprecated", "uses a discouraged form", warning)
 
 
 @analyzer("deprecated", inputs=KINDS, needs=Needs.DOCUMENT, category=Category.NOTICE, wording=verbatim)

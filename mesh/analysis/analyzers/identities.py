@@ -36,7 +36,8 @@ def check_changed_spiffe_ids(
 ) -> Iterator[Diagnostic]:
     """Report a change to the SPIFFE IDs of an existing MeshIdentity."""
     previous = required(context.write).before.get(*identity.key)
-    for warning in kuma_versions.edit_warnings(identity, previous):
+    is_global = context.control_plane.mode == "global"
+    for warning in kuma_versions.edit_warnings(identity, previous, is_global=is_global):
         yield about(identity, "identity-change", "changes its SPIFFE IDs", warning)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from http import HTTPStatus
 from typing import Any
 
 import click
@@ -19,7 +20,7 @@ from raftmesh.cli.names import label_of, mesh_option
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import DURATION, output_option, reason_option
 from raftmesh.client.client import Client
-from raftmesh.client.errors import NotFound
+from raftmesh.client.errors import ApiError, NotFound
 from raftmesh_api.transactions import Put
 from raftmesh_api.zones import GET_GLOBAL_LINK
 
@@ -127,10 +128,7 @@ def _wait_until_ready(client: Client, wait_s: float) -> None:
 
 
 def _allow_all(client: Client, mesh: str, reason: str) -> bool:
-    """Allow the trust domain of the mesh's identity. Returns False if the permission exists. Raises CommandError."""
-    with contextlib.suppress(NotFound):
-        client.get("MeshTrafficPermission", _PERMISSION, mesh=mesh)
-        return False
+    """Allow the trust domain of the mesh's identity. Returns False if the permission does. Raises CommandError."""
     name = _main_identity_name(client, mesh)
     deadline = time.monotonic() + _IDENTITY_READY_S
     while True:
@@ -139,10 +137,18 @@ def _allow_all(client: Client, mesh: str, reason: str) -> bool:
             break
         if time.monotonic() >= deadline:
             raise CommandError(
-                '--allow-all: the MeshIdentity "main" is not ready; see `raftmesh doctor`, and repeat this'
+                f'--allow-all: the MeshIdentity "{name}" is not ready; see `raftmesh doctor`, and repeat this'
             )
         time.sleep(_POLL_S)
-    clients = {"spiffeID": {"type": "Prefix", "value": f"spiffe://{status['trustDomain']}/"}}
+    prefix = f"spiffe://{status['trustDomain']}/"
+    with contextlib.suppress(NotFound):
+        if _allows_all(client.get("MeshTrafficPermission", _PERMISSION, mesh=mesh).document, prefix):
+            return False
+        raise CommandError(
+            f'--allow-all: the MeshTrafficPermission "{_PERMISSION}" exists, but does not let all of {prefix} call '
+            f"every service; run `raftmesh delete meshtrafficpermission {_PERMISSION} --mesh {mesh}`, and repeat this"
+        )
+    clients = {"spiffeID": {"type": "Prefix", "value": prefix}}
     spec = {"rules": [{"default": {"allow": [clients]}}]}
     permission = {
         "type": "MeshTrafficPermission",
@@ -155,14 +161,24 @@ def _allow_all(client: Client, mesh: str, reason: str) -> bool:
     return True
 
 
+def _allows_all(permission: dict[str, Any], prefix: str) -> bool:
+    """Return whether a permission lets all SPIFFE IDs with this prefix call every proxy."""
+    spec = permission["spec"]
+    if spec.get("targetRef") not in (None, {"kind": "Mesh"}, {"kind": "Dataplane"}):
+        return False
+    configs = [rule["default"] for rule in spec.get("rules") or ()]
+    if label_of(permission, "kuma.io/effect") == "shadow" or any(config.get("deny") for config in configs):
+        return False
+    allowed = [match for config in configs for match in config.get("allow") or ()]
+    ids = [match["spiffeID"] for match in allowed if match.keys() == {"spiffeID"}]
+    return any(each["type"] == "Prefix" and prefix.startswith(each["value"]) for each in ids)
+
+
 def _main_identity_name(client: Client, mesh: str) -> str:
-    """Return the stored name of the MeshIdentity "main", which has a suffix if it comes from Global."""
-    names = [
-        str(identity["name"])
-        for identity in client.list("MeshIdentity", mesh=mesh)
-        if "main" in (identity["name"], label_of(identity, DISPLAY_NAME))
-    ]
-    return min(names, default="main")
+    """Return the stored name of the MeshIdentity "main", which has a suffix if it comes from Global, or of another."""
+    identities = client.list("MeshIdentity", mesh=mesh)
+    mains = [each for each in identities if "main" in (each["name"], label_of(each, DISPLAY_NAME))]
+    return min((str(identity["name"]) for identity in mains or identities), default="main")
 
 
 def _adopted(client: Client, initial: dict[str, Any], fresh: dict[str, Any]) -> dict[str, Any]:
@@ -171,7 +187,15 @@ def _adopted(client: Client, initial: dict[str, Any], fresh: dict[str, Any]) -> 
     users = ("Dataplane", "MeshTrafficPermission")
     # A cluster that was named since its start can still have a trust domain with that name.
     if is_named and not any(client.list(kind, mesh=fresh["mesh"]) for kind in users):
-        return fresh
+        try:
+            client.plan([Put(fresh)], proxies=False)
+        except ApiError as error:
+            if (
+                error.status != HTTPStatus.BAD_REQUEST
+            ):  # proxies that have stopped keep the trust domain in use
+                raise
+        else:
+            return fresh
     return fresh | {"spec": initial["spec"]}
 
 

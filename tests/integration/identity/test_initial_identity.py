@@ -90,16 +90,46 @@ async def test_an_identity_that_a_user_relies_on_stays(make_api: ApiFactory, cli
     assert (issuer(api), domains(api)) == ("MeshIdentity", before)
 
 
+@pytest.mark.parametrize("version", ["2.14", "3.0"])
 async def test_an_export_brings_mtls_and_its_trust_domain(
-    make_api: ApiFactory, cli: Cli, tmp_path: Path
+    make_api: ApiFactory, cli: Cli, tmp_path: Path, version: str
 ) -> None:
-    source, target = await new_zone(make_api), await new_zone(make_api)
+    source, target = [await new_zone(make_api, RAFTMESH_DEFAULTS_COMPATIBILITY=version) for _ in range(2)]
     assert (await cli("mesh", "allow", "web", api=source)).status == 0
     (tmp_path / "export.yaml").write_text((await cli("export", api=source)).out)
     ran = await cli("apply", "-f", str(tmp_path / "export.yaml"), api=target)
     assert ran.status == 0, ran.err
+    assert "trustDomain" not in ran.err and "deprecated" not in ran.err
     await eventually(lambda: domains(target) == domains(source), within_s=REACTION_S)
     assert issuer(target) == "MeshIdentity"
+
+
+async def test_an_export_is_refused_where_its_trust_domain_cannot_take_effect(
+    make_api: ApiFactory, cli: Cli, tmp_path: Path
+) -> None:
+    source, target = await new_zone(make_api), await new_zone(make_api)
+    assert (await cli("mesh", "init", "--allow-all", api=source)).status == 0
+    await write(target, dataplane("web"))
+    exported, file = (await cli("export", api=source)).out, tmp_path / "export.yaml"
+    file.write_text(exported)
+    ran = await cli("apply", "-f", str(file), "--yes", api=target)
+    assert ran.status == 1 and f'already has "{domains(target)[0]}"' in ran.err, ran.err
+    assert not target.worker.live.view.list("MeshTrafficPermission")
+    file.write_text(exported.replace(domains(source)[0], domains(target)[0]))
+    assert (await cli("apply", "-f", str(file), api=target)).status == 0
+    assert "nothing to do" in (await cli("mesh", "init", "--allow-all", api=target)).out
+
+
+async def test_mesh_init_fails_if_allow_all_allows_another_trust_domain(
+    make_api: ApiFactory, cli: Cli
+) -> None:
+    api = await new_zone(make_api)
+    others = {"spiffeID": {"type": "Prefix", "value": "spiffe://other.test/"}}
+    await write(api, policy("MeshTrafficPermission", "allow-all", rules=[{"default": {"allow": [others]}}]))
+    ran = await cli("mesh", "init", "--allow-all", api=api)
+    assert ran.status == 1 and "delete meshtrafficpermission allow-all" in ran.err, ran.err
+    assert (await cli("delete", "meshtrafficpermission", "allow-all", api=api)).status == 0
+    assert "lets all services" in (await cli("mesh", "init", "--allow-all", api=api)).out
 
 
 async def test_a_users_identity_for_all_proxies_wins_whatever_its_name(make_api: ApiFactory) -> None:
