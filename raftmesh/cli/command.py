@@ -19,6 +19,14 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 _SELECTING_OPTIONS = ("--mesh", "--namespace", "--name")
+# Without its token, a proxy would use the stored one, or ask the local API for one.
+_TOKEN_OPTIONS = (
+    "--join-token",
+    "--join-token-file",
+    "--dataplane-token",
+    "--dataplane-token-file",
+    "--token-file",
+)
 # An empty value of these selects nothing more, or the commands check it themselves.
 _UNCHECKED_OPTIONS = ("--reason", "--comment", "--offset", "--ca-cert-file", "--if-match", "--if-none-match")
 
@@ -54,7 +62,9 @@ class Command(click.Command):
         calls_api = any("--context" in param.opts for param in self.params)
         for param in self.params:
             value, name = given.get(param.name or ""), name_of(param)
-            is_checked = name not in _UNCHECKED_OPTIONS if calls_api else name in _SELECTING_OPTIONS
+            is_checked = (
+                name not in _UNCHECKED_OPTIONS if calls_api else name in _SELECTING_OPTIONS + _TOKEN_OPTIONS
+            )
             if is_checked and "" in (value if isinstance(value, list | tuple) else [value]):
                 raise click.BadParameter("must not be empty; give a value, or omit it", ctx, param)
 

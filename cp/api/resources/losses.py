@@ -14,6 +14,7 @@ from mesh.resource import Resource
 from mesh.signing_secrets import signs
 from mesh.view import View
 from mesh.wording import some_of
+from xds.model.identity.admin_tls import ADMIN_CA
 
 NAMED_MAX = 20  # fits a screen: a mesh may contain thousands
 
@@ -44,6 +45,8 @@ def _purpose(view: View, resource: Resource) -> str:
     """Return what the key in a resource signs or verifies; "" if it has no such key."""
     if token_keys.is_private(resource) or token_keys.is_public(resource.key):
         return "tokens"
+    if (resource.kind, resource.name) == ("GlobalSecret", ADMIN_CA):
+        return "the admin interfaces of proxies"
     return signs(view, resource.mesh, resource.name) if resource.kind == "Secret" else ""
 
 

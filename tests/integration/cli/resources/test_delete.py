@@ -118,3 +118,11 @@ async def test_a_zone_takes_its_copies_only_with_yes(
     assert (refused.status, 'also deletes MeshTimeout "of-east"' in refused.err) == (6, True)
     assert (await api.get("/zones/east")).status == 200
     assert (await cli(*command, "east", "--yes", api=api)).status == 0
+
+
+async def test_deleting_the_ca_of_admin_interfaces_needs_consent(api: Api, cli: Cli) -> None:
+    secret = {"type": "GlobalSecret", "name": "envoy-admin-ca", "data": "YQ=="}
+    assert (await api.call("POST", "/transactions", [secret])).status == 200
+    refused = await cli("delete", "global-secret", "envoy-admin-ca", api=api)
+    assert (refused.status, "admin interfaces" in refused.err) == (6, True), refused
+    assert (await cli("delete", "global-secret", "envoy-admin-ca", "--yes", api=api)).status == 0

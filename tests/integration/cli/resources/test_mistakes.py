@@ -239,3 +239,18 @@ async def test_a_pattern_that_envoy_cannot_use_is_rejected_but_copied(api, cli, 
     copy = {"op": "put", "resource": route, "lenient": True}
     assert (await api.call("POST", "/transactions", {"operations": [copy]})).status == 200
     assert (await cli("apply", "-f", file, api=api)).status == 0
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("run", "--join-token="),
+        ("run", "--join-token-file="),
+        ("run", "--dataplane-token-file="),
+        ("install", "--join-token="),
+        ("install", "--token-file="),
+    ],
+)
+async def test_a_proxy_rejects_an_empty_token(cli, words):
+    ran = await cli("dp", *words)
+    assert ran.status == 2 and f"{words[1][:-1]}: must not be empty" in ran.err, ran.err
