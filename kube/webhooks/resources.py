@@ -240,7 +240,7 @@ def _empty_values(request: Request) -> str:
         for manifest in manifests
         if isinstance(manifest, dict) and manifest.get("kind") == request.kind and "apiVersion" in manifest
         for error in find_mistakes(manifest)
-        if error.reason == EMPTY
+        if error.reason.startswith(EMPTY)
     )
     return "; ".join(dict.fromkeys(errors))
 

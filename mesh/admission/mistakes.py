@@ -1,7 +1,8 @@
 """Finds what decoding would silently drop from a user's document: unknown fields, and empty values in selectors.
 
 Either makes a resource select more than its author meant: `lables: {app: web}` and `labels: {app: }` both decode to
-a selector without labels. An explicit `{}` or `[]` is no mistake, and outside of selectors a null means "absent".
+a selector without labels. An explicit `{}` or `[]` is no mistake, except as `retryOn`. Outside of
+selectors, a null means "absent".
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -23,6 +24,7 @@ from mesh.resource import K8S_NAMESPACE, MESH, Resource
 
 UNKNOWN = "unknown field"
 EMPTY = "must not be empty; give a value, or remove it"
+_NO_CONDITIONS = f"{EMPTY} to inherit the conditions; for no retries, set numRetries: 0"
 
 # The fields that select in every kind, with all that is below them. `Kind.selectors` has the others.
 _SELECTORS = frozenset({"targetRef", "selector", "selectors", "matches", "backendRef", "backendRefs"})
@@ -199,6 +201,8 @@ def _in_struct(
         if field is None:
             if name not in beside:
                 yield _unknown(path, name, [*fields, *beside])
+        elif name == "retryOn" and value == []:  # it stands for Kuma's conditions, which repeat a POST
+            yield FieldError(join(path, name), _NO_CONDITIONS)
         elif name == "conf" and str(struct.get("type")) in CONF_TYPES:
             yield from _in_value(_conf_shape(struct["type"]), value, join(path, name))
         elif isinstance(value, dict | list) or value in field.refused:

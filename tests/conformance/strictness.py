@@ -10,6 +10,4 @@ _OF_PATTERNS = ("invalid regular expression (", "cannot refer to groups", "is no
 def is_only_for_mistakes(problem: Any) -> bool:
     """Return whether an API error rejects a document for nothing but such mistakes."""
     reasons = [each["reason"] for each in problem.get("invalid_parameters") or ()]
-    return bool(reasons) and all(
-        reason == EMPTY or reason.startswith((UNKNOWN, *_OF_PATTERNS)) for reason in reasons
-    )
+    return bool(reasons) and all(reason.startswith((EMPTY, UNKNOWN, *_OF_PATTERNS)) for reason in reasons)

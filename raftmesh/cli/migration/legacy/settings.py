@@ -66,6 +66,7 @@ _NO_RETRIES = {
     "retryOn": [],
     "backOff": {"baseInterval": "25ms", "maxInterval": "250ms"},
 }
+_NO_HTTP_RETRIES = _NO_RETRIES | {"retryOn": ["GatewayError", "ConnectFailure", "RefusedStream"]}
 
 
 def _retries(given: Given | None) -> Document | None:
@@ -220,7 +221,7 @@ _OUTBOUND: Mapping[str, _Outbound] = {
     "Timeout": _Outbound(_timeout, {}, is_for_routes=True),
     "Retry": _Outbound(
         _retry,
-        {"tcp": {"maxConnectAttempt": 1}, "http": _NO_RETRIES, "grpc": _NO_RETRIES},
+        {"tcp": {"maxConnectAttempt": 1}, "http": _NO_HTTP_RETRIES, "grpc": _NO_RETRIES},
         is_for_routes=True,
     ),
     "CircuitBreaker": _Outbound(_circuit_breaker, _NO_BREAKER),

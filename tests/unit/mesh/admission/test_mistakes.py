@@ -107,3 +107,11 @@ def test_explicit_emptiness_and_nulls_outside_of_selectors_are_no_mistakes(text)
 def test_what_is_printed_has_no_mistakes(kind):
     resource = decode(yaml.safe_load(KINDS[kind].example), kind=kind)
     assert find_mistakes(to_document(resource)) == find_mistakes(to_kubernetes(resource)) == []
+
+
+@pytest.mark.parametrize("section", ["http", "grpc"])
+def test_an_empty_list_of_retry_conditions_is_a_mistake(section):
+    ((field, reason),) = found(
+        f"type: MeshRetry\nspec: {{to: [{{default: {{{section}: {{retryOn: []}}}}}}]}}"
+    )
+    assert field == f"spec.to[0].default.{section}.retryOn" and "numRetries: 0" in reason
