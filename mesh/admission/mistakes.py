@@ -1,18 +1,19 @@
 """Finds what decoding would silently drop from a user's document: unknown fields, and empty values in selectors.
 
 Either makes a resource select more than its author meant: `lables: {app: web}` and `labels: {app: }` both decode to
-a selector without labels. An explicit `{}` or `[]` is no mistake, except as `retryOn`. Outside of
-selectors, a null means "absent".
+a selector without labels. An explicit `{}` or `[]` is no mistake, except as `retryOn` or as a
+permission's client. Outside of selectors, a null means "absent".
 """
 
 from collections.abc import Collection, Iterator, Mapping
 from functools import cache
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from msgspec import inspect as mi
 
 from mesh.admission.backend_settings import CONF_TYPES
+from mesh.admission.selectors import idle_selectors
 from mesh.documents.codec import decode, kind_of
 from mesh.documents.kubernetes import SECRET_TYPES
 from mesh.errors import BadRequest, FieldError, Invalid, closest
@@ -60,13 +61,13 @@ _NAME_CHARS_MAX = 100
 
 
 def find_mistakes(document: Mapping[str, Any]) -> list[FieldError]:
-    """Return the unknown fields and the empty selector values of a flat document or a Kubernetes manifest.
+    """Return the unknown fields and the empty or ignored selectors of a flat document or a Kubernetes manifest.
 
     Values of the wrong type are left to decoding. Raises Undecodable if the document has no known kind.
     """
     kind = kind_of(document)
     found = _in_manifest(document, kind) if "apiVersion" in document else _in_document(document, kind)
-    return list(islice(found, ERRORS_MAX))
+    return list(islice(chain(found, idle_selectors(kind.name, document.get("spec"))), ERRORS_MAX))
 
 
 def unusable_patterns(resource: Resource) -> tuple[FieldError, ...]:

@@ -19,6 +19,7 @@ from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request, Response
 from mesh.admission.custom_resources import COMPUTED_LABELS, kind_of
 from mesh.admission.mistakes import EMPTY, UNKNOWN
+from mesh.admission.selectors import IGNORED, NO_CLIENT
 from mesh.documents.json_form import plain
 from tests.conformance.policy_cases import CASES
 from tests.conformance.score import Score, differences
@@ -60,7 +61,7 @@ async def faults_of(given: Path, objects: list[Json]) -> list[str]:
             name, (obj, response) = name_of(obj), await create(seam, obj, objects)
             is_refused = name in recorded.get("refused", ())
             is_refused |= "unknown field" in str(recorded.get("warnings", {}).get(name))
-            is_refused |= UNKNOWN in response.message or EMPTY in response.message
+            is_refused |= any(reason in response.message for reason in (UNKNOWN, EMPTY, IGNORED, NO_CLIENT))
             if (response.code != 200) != is_refused or response.code >= 500:
                 faults.append(f"{name}: {response}")
             if response.code == 200 and kind_of(obj) is not None:

@@ -115,3 +115,23 @@ def test_an_empty_list_of_retry_conditions_is_a_mistake(section):
         f"type: MeshRetry\nspec: {{to: [{{default: {{{section}: {{retryOn: []}}}}}}]}}"
     )
     assert field == f"spec.to[0].default.{section}.retryOn" and "numRetries: 0" in reason
+
+
+@pytest.mark.parametrize("head", [PERMISSION, MANIFEST])
+@pytest.mark.parametrize(
+    ("spec", "field"),
+    [
+        ("rules: [{default: {allow: [{}]}}]", "rules[0].default.allow[0]"),
+        ("rules: [{default: {deny: [{}]}}]", "rules[0].default.deny[0]"),
+        ("rules: [{default: {allowWithShadowDeny: [{}]}}]", "rules[0].default.allowWithShadowDeny[0]"),
+        ("targetRef: {kind: Dataplane, namespace: x}", "targetRef.namespace"),
+        ("targetRef: {kind: Dataplane, name: a, namespace: x}", None),
+        ("targetRef: {kind: MeshService, name: a, namespace: x}", "targetRef.namespace"),
+        ("targetRef: {kind: MeshService, name: a, sectionName: http}", "targetRef.sectionName"),
+        ("targetRef: {kind: MeshHTTPRoute, labels: {a: b}}", "targetRef.labels"),
+        ("from: [{targetRef: {kind: MeshService, name: a, namespace: x}}]", "from[0].targetRef.namespace"),
+        ("from: [{targetRef: {kind: MeshService, labels: {a: b}}, default: {action: Deny}}]", None),
+    ],
+)
+def test_a_selector_that_would_not_narrow_is_found(head, spec, field):
+    assert [each for each, _ in found(f"{head}spec: {{{spec}}}")] == [f"spec.{field}"] * bool(field)
