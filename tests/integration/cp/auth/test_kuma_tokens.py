@@ -127,6 +127,6 @@ async def test_a_kuma_zone_rejects_a_dataplane_token_revoked_on_a_raftmesh_globa
             return "revoked" in await refusal(east, token)
 
         await eventually(is_admitted, "the zone admits the token")
-        for which in ({"name": "db"}, {"id": unverified_claims(token)["jti"]}):
+        for which in ({"name": "db", "unrecorded": True}, {"id": unverified_claims(token)["jti"]}):
             await top.call("POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which)
         await eventually(is_revoked, "the zone refuses it")
