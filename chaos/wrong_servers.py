@@ -25,7 +25,7 @@ from cp.write.writer import ResourceWriter
 from mesh.view import View
 from raftstore.port import Checksum, Status, Store
 from raftstore.state.records import Requests
-from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
+from raftstore.types import Bookmark, Commit, FeedItem, Key, Outcome, Put, TrailListing, TrailValues, Txn
 
 ENVIRON = LOOPBACK | NO_KEYS | TAGGED_SERVICES
 REPLICAS = ("r1", "r2", "r3")
@@ -50,6 +50,12 @@ class Replica:
     async def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
         async for item in self.log.feed(after):
             yield item
+
+    async def list_trail(self) -> TrailListing:
+        return await self.log.list_trail()
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return await self.log.read_trail(keys)
 
     async def checksum(self) -> Checksum:
         return await self.log.checksum()

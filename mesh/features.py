@@ -48,6 +48,7 @@ class Feature(Gate):
     HOST_IDENTITIES = 7, "choosing the identity of a host with several services"
     INITIAL_POLICIES_LAST = 7, "the precedence of all other policies over the initial ones"
     RESOLVED_WILDCARDS = 7, "resolving the wildcard and portless domains of a MeshPassthrough"
+    AUDIT_TRAIL = 7, "the lasting history of changes"
 
 
 FEATURE_OF_KIND: dict[str, Feature] = {}

@@ -26,6 +26,7 @@ from raftstore.errors import TooLarge
 from raftstore.types import (
     Absent,
     AbsentScope,
+    Audit,
     Bookmark,
     Commit,
     Delete,
@@ -39,6 +40,7 @@ from raftstore.types import (
     Precondition,
     Put,
     Record,
+    Revision,
     Scope,
     SnapshotChunk,
     SnapshotEnd,
@@ -103,6 +105,13 @@ def _sequence(value: object, what: str) -> Sequence[Any]:
     return value
 
 
+def _converted(value: object, expected: Any, what: str) -> Any:
+    try:
+        return msgspec.convert(value, expected, builtin_types=(bytes,))
+    except msgspec.ValidationError as error:
+        raise CodecError(f"{what}: {error}") from None
+
+
 def _key(kind: object, mesh: object, name: object, what: str) -> Key:
     return Key(_string(kind, f"{what}.kind"), _string(mesh, f"{what}.mesh"), _string(name, f"{what}.name"))
 
@@ -161,6 +170,7 @@ class _Txn(_Shape):
     request_id: str
     cause: str
     via: str
+    audit: Audit | None = None
 
 
 _fast_decoder = msgspec.msgpack.Decoder(_Txn)
@@ -225,10 +235,16 @@ def txn_to_wire(txn: Txn) -> Wire:
         txn.request_id,
         txn.cause,
         txn.via,
+        *(
+            () if txn.audit is None else (txn.audit,)
+        ),  # replicas before cluster version 7 reject a seventh field
     )
 
 
 def txn_from_wire(wire: object) -> Txn:
+    audit = None
+    if isinstance(wire, tuple) and len(wire) == 7:
+        wire, audit = wire[:6], _converted(wire[6], Audit | None, "txn.audit")
     writes, preconditions, actor, request_id, cause, via = _fields(wire, "txn", 6)
     return Txn(
         tuple(_write_from_wire(write) for write in _sequence(writes, "txn.writes")),
@@ -240,6 +256,7 @@ def txn_from_wire(wire: object) -> Txn:
         _string(request_id, "txn.request_id"),
         _string(cause, "txn.cause"),
         _string(via, "txn.via"),
+        audit,
     )
 
 
@@ -256,7 +273,7 @@ def decode_txn(data: bytes) -> Txn:
     return Txn(
         tuple([_write_of(write) for write in decoded.writes]),
         tuple([VersionIs(Key(g.kind, g.mesh, g.name), g.version) for g in decoded.preconditions]),
-        *(decoded.actor, decoded.request_id, decoded.cause, decoded.via),
+        *(decoded.actor, decoded.request_id, decoded.cause, decoded.via, decoded.audit),
     )
 
 
@@ -311,6 +328,8 @@ def check_txn(txn: Txn) -> bytes:
             _at_most(f"{where}.value", len(write.value), limits.VALUE_BYTES_MAX)
         for part in write.scope if isinstance(write, DeleteScope) else write.key:
             _at_most(f"{where}.key", _size(part or ""), limits.KEY_PART_BYTES_MAX)
+    for author in txn.audit.authors if txn.audit else ():
+        _at_most("audit.authors", max(_size(author.actor), _size(author.cause)), limits.TEXT_BYTES_MAX)
     encoded = encode_txn(txn)
     _at_most("the transaction", len(encoded), limits.TXN_BYTES_MAX)
     return encoded
@@ -388,6 +407,12 @@ def event_from_wire(wire: object) -> Event:
 # --- the feed ----------------------------------------------------------------------------
 
 
+decode_revision: Callable[[bytes], Revision] = msgspec.msgpack.Decoder(Revision).decode
+decode_revisions: Callable[[bytes], tuple[Revision, ...]] = msgspec.msgpack.Decoder(
+    tuple[Revision, ...]
+).decode
+
+
 def item_to_wire(item: FeedItem) -> Wire:
     """Return a feed item as (tag, ...): S start, R records, E end, C commit, B bookmark."""
     match item:
@@ -397,8 +422,9 @@ def item_to_wire(item: FeedItem) -> Wire:
             return ("R", tuple(record_to_wire(record) for record in chunk))
         case SnapshotEnd(index):
             return ("E", index)
-        case Commit(index, events):
-            return ("C", index, tuple(event_to_wire(event) for event in events))
+        case Commit(index, events, revisions):
+            wire = ("C", index, tuple(event_to_wire(event) for event in events))
+            return (*wire, pack(revisions)) if revisions else wire
         case Bookmark(index):
             return ("B", index)
 
@@ -411,6 +437,12 @@ def item_from_wire(wire: object) -> FeedItem:
             return SnapshotChunk(tuple(record_from_wire(r) for r in _sequence(chunk, "snapshot.chunk")))
         case ("E", index):
             return SnapshotEnd(_int(index, "snapshot.index"))
+        case ("C", index, events, bytes(revisions)):
+            decoded = tuple(event_from_wire(event) for event in _sequence(events, "commit.events"))
+            try:
+                return Commit(_int(index, "commit.index"), decoded, decode_revisions(revisions))
+            except msgspec.DecodeError as error:
+                raise CodecError(f"commit.revisions: {error}") from None
         case ("C", index, events):
             decoded = tuple(event_from_wire(event) for event in _sequence(events, "commit.events"))
             return Commit(_int(index, "commit.index"), decoded)

@@ -42,6 +42,10 @@ REQUESTS_REMEMBERED_MIN = 1_000
 REQUESTS_REMEMBERED_MAX = 100_000
 REQUESTS_REMEMBERED_MS = 10 * 60 * 1000
 
+# --- the audit trail ---------------------------------------------------------------------
+# The size of a revision's record, unless one change is larger. It is part of the log's format.
+TRAIL_PART_BYTES = 256 * KIB
+
 # --- the feed ----------------------------------------------------------------------------
 # Commits that are kept, so that a watcher can resume after a disconnect without a snapshot.
 FEED_COMMITS_MAX = 50_000

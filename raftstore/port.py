@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +97,14 @@ class Store(Protocol):
 
     async def checksum(self) -> Checksum:
         """The checksum of the state at the end of the feed. May take seconds if there are many records."""
+        ...
+
+    async def list_trail(self) -> TrailListing:
+        """List the audit trail's records, which are not in the feed (raftstore/state/trail.py)."""
+        ...
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        """Return the values of some of the audit trail's records."""
         ...
 
     async def status(self) -> Status: ...

@@ -135,6 +135,46 @@ class DeleteScope(Struct, frozen=True, gc=False):
 Write = Put | Delete | DeleteScope
 
 
+class Mask(Struct, frozen=True, array_like=True, gc=False):
+    """The values that the audit trail may keep for a key of a masked kind.
+
+    Attributes:
+        version: The version that the writer has inspected, or 0. If another one is stored, no former value is kept.
+        before: The substitute for the former value, or None to keep that as it is.
+        after: The substitute for the new value, or None to keep that as it is.
+    """
+
+    key: Key
+    version: int
+    before: bytes | None
+    after: bytes | None
+
+
+class Author(Struct, frozen=True, array_like=True, gc=False):
+    """The user in another cluster whose change some writes copy. `writes` has their positions in `Txn.writes`."""
+
+    actor: str
+    cause: str
+    writes: tuple[int, ...]
+
+
+class Audit(Struct, frozen=True, array_like=True, gc=False):
+    """The request to record a transaction's changes in the audit trail (raftstore/state/trail.py).
+
+    Attributes:
+        witness: Identifies the submitting process, which recognizes the revision in the feed by it.
+        skipped_kinds: The kinds whose changes are not recorded.
+        masked_kinds: The kinds whose values are only recorded as `masks` allow.
+        authors: If there are any, only their writes are recorded, and under their names.
+    """
+
+    witness: int = 0
+    skipped_kinds: tuple[str, ...] = ()
+    masked_kinds: tuple[str, ...] = ()
+    masks: tuple[Mask, ...] = ()
+    authors: tuple[Author, ...] = ()
+
+
 class Txn(Struct, frozen=True, gc=False):
     """A transaction: writes that are applied atomically if all preconditions hold, and at most once per request ID."""
 
@@ -144,6 +184,7 @@ class Txn(Struct, frozen=True, gc=False):
     request_id: str = ""
     cause: str = ""
     via: str = ""
+    audit: Audit | None = None
 
 
 class Outcome(Struct, frozen=True, gc=False):
@@ -163,6 +204,68 @@ class Outcome(Struct, frozen=True, gc=False):
     @property
     def applied(self) -> bool:
         return self.failed_precondition is None
+
+
+# --- the audit trail ---------------------------------------------------------------------
+
+
+# The kind of the trail's records.
+TRAIL_KIND = "trail"
+
+
+class Change(Struct, frozen=True, array_like=True, gc=False):
+    """The change of one key in a revision. Stored on disk, so fields may only be appended.
+
+    Attributes:
+        previous_version: The key's version before the change, or 0 if it did not exist.
+        created_ms: When the former value's record was created, or 0 if there was none.
+        is_redacted: Whether `before` differs from the former value, because a mask has replaced or withheld it.
+        before: The former value; empty if there was none, or if it was withheld.
+        after: The new value; empty after a deletion, or if it was withheld.
+    """
+
+    key: Key
+    is_deleted: bool
+    previous_version: int
+    created_ms: int
+    is_redacted: bool
+    before: bytes
+    after: bytes
+
+
+class Revision(Struct, frozen=True, array_like=True, gc=False):
+    """What one author has changed in one transaction. Stored on disk, so fields may only be appended.
+
+    Attributes:
+        position: Orders the revisions that share an index.
+        part: Orders the records into which a large revision is split.
+        copied_by: The actor of the transaction, if it copied the author's change from another cluster; otherwise "".
+        witness: That of the transaction's Audit.
+    """
+
+    index: int
+    position: int
+    part: int
+    term: int
+    time_ms: int
+    actor: str
+    cause: str
+    via: str
+    request_id: str
+    copied_by: str
+    changes: tuple[Change, ...]
+    witness: int = 0
+
+
+# The name, version and size in bytes of each listed record of the trail.
+TrailListing = tuple[tuple[str, int, int], ...]
+
+
+class TrailValues(NamedTuple):
+    """The values of some of the trail's records at one log index; None for each that does not exist."""
+
+    log_index: int
+    values: tuple[bytes | None, ...]
 
 
 # Used instead of an index to start a feed: the oldest state that is kept, then all events since.
@@ -188,10 +291,11 @@ class SnapshotEnd(Struct, frozen=True, gc=False):
 
 
 class Commit(Struct, frozen=True, gc=False):
-    """All events of one log index, in order."""
+    """All events of one log index, in order, and the revisions that it added to the audit trail, without values."""
 
     index: int
     events: tuple[Event, ...]
+    revisions: tuple[Revision, ...] = ()
 
 
 class Bookmark(Struct, frozen=True, gc=False):

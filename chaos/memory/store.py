@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 
 from raftstore import build, limits
 from raftstore.codec import check_txn, join_batch
 from raftstore.errors import StoreError, Unavailable
 from raftstore.port import Checksum, Member, Status
+from raftstore.state import trail
 from raftstore.state.checksum import checksum
 from raftstore.state.feed import Feed
 from raftstore.state.machine import StateMachine
 from raftstore.state.records import State
 from raftstore.state.subscriptions import Subscriptions
-from raftstore.types import FeedItem, Outcome, Record, Txn
+from raftstore.types import FeedItem, Key, Outcome, Record, TrailListing, TrailValues, Txn
 
 
 def _unix_ms() -> int:
@@ -69,7 +70,7 @@ class MemoryStore:
         await self._reach()
         now_ms = self._clock_ms()
         applied = self.machine.apply(self.state.index + 1, 1, join_batch(now_ms, (encoded,)))
-        self.events.publish(applied.index, applied.events, self.state, now_ms)
+        self.events.publish(applied.index, applied.events, self.state, now_ms, applied.revisions)
         return applied.outcomes[0]
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
@@ -78,6 +79,12 @@ class MemoryStore:
 
     def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
         return self._subscriptions.subscribe(after, bookmark_s=self._bookmark_s)
+
+    async def list_trail(self) -> TrailListing:
+        return trail.list_trail(self.state)
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return trail.read_trail(self.state, keys)
 
     async def checksum(self) -> Checksum:
         return await checksum(self.events)

@@ -32,7 +32,7 @@ from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP, SILENCE_S
 from raftstore.port import Checksum, Member, Status
 from raftstore.state.records import State
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
 
 # Far below the defaults, so that deletions happen within a schedule.
 RETENTION_S, CLEANUP_AGE_S = 60, 180
@@ -144,6 +144,12 @@ class Link:
 
     def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
         return self._replica.disk.feed(after)
+
+    async def list_trail(self) -> TrailListing:
+        return await self._replica.disk.list_trail()
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return await self._replica.disk.read_trail(keys)
 
     async def checksum(self) -> Checksum:
         return await self._replica.disk.checksum()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from random import Random
 from typing import Any
 
@@ -16,7 +16,7 @@ from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.port import Checksum, Status
 from raftstore.state.records import State
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
 
 REPLICAS = 3
 # Commits that a replica knows after its start. For older positions the clusters have to compare their resources.
@@ -57,6 +57,12 @@ class Log:
             if self._random.random() < self._cluster.lag:
                 await asyncio.sleep(self._random.uniform(0.01, 0.5))
             yield item
+
+    async def list_trail(self) -> TrailListing:
+        return await self._cluster.store.list_trail()
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return await self._cluster.store.read_trail(keys)
 
     async def checksum(self) -> Checksum:
         return await self._cluster.store.checksum()

@@ -25,6 +25,7 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
+from cp.trail.reading import Trail
 from cp.write.writer import ResourceWriter
 from raftstore.net.certificates import CA_CERT, cluster_id
 from raftstore.port import Status, Workers
@@ -45,6 +46,7 @@ class Context:
     external: ExternalCas
     tokens: TokenWatch
     source_files: SourceFiles
+    trail: Trail
     services: Services
     route_packages: tuple[str, ...]  # those of the core, and those of its extensions
     documents: Documents = field(default_factory=Documents)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -61,6 +62,10 @@ from cp.runtime.view.cluster_version import start_at_newest
 from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
+from cp.trail.keeper import Keeper
+from cp.trail.log_lines import log_changes
+from cp.trail.marking import marked
+from cp.trail.reading import Trail
 from cp.write.provisioning import Provisions
 from cp.write.review import Reviewer
 from cp.write.writer import ResourceWriter
@@ -95,6 +100,7 @@ CONTROLLER_PACKAGES: tuple[str, ...] = (
     "cp.restore",
     "cp.rollouts",
     "cp.services",
+    "cp.trail",
     "cp.write",
     "cp.zone_naming",
     "cp.zones",
@@ -145,6 +151,7 @@ class Worker:
         observe(store, self.metrics.registry)
         self._external = ExternalCas(config, self.metrics.registry)
         self.live = LiveView(store, self.metrics)
+        self.trail = self._create_trail()
         self.unreadable = UnreadableRecords(self.live, workers, store.lock)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
         self.connections = Connections()
@@ -172,6 +179,13 @@ class Worker:
         self._add_services()
         self.environment = Environment(config, store, self.live, self.leadership, self.services, number)
 
+    def _create_trail(self) -> Trail:
+        """Have the store record the users' changes that this worker submits, and log them."""
+        witness, is_zone = 1 + secrets.randbits(31), self.config.mode == "zone"
+        self.store.prepare = lambda txn: marked(txn, self.live.view, witness=witness, is_zone=is_zone)
+        self.live.subscribe(partial(log_changes, witness))
+        return Trail(self.store, self.live, self.store.plain)
+
     def _create_context(self, workers: Workers | None, local_token: str) -> Context:
         config, store = self.config, self.store
         return Context(
@@ -183,6 +197,7 @@ class Worker:
             verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
+            trail=self.trail,
             services=self.services,
             route_packages=route_packages(self._extensions),
             tokens=TokenWatch(self.live, self.live.clock.now),
@@ -203,6 +218,8 @@ class Worker:
         """Register the services that exist before the start. Components add further ones."""
         self.services.add(
             self.store,
+            self.trail,
+            Keeper(self.trail, self.store, self.live, self.config.history),
             self.metrics,
             self.resources,
             self.connections,

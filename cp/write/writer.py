@@ -42,7 +42,7 @@ from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, UnknownOutcome
 from raftstore.port import Store
-from raftstore.types import Outcome, Txn
+from raftstore.types import Audit, Outcome, Txn
 
 Amend = Callable[[Plan], object]
 """Adds writes to a plan, or refuses it by raising Problem. It runs for each attempt, so it must do nothing else."""
@@ -246,6 +246,8 @@ class ResourceWriter:
             request_id=request_id,
             cause=origin.cause,
             via=self._config.raft.node_id,
+            # A client's write is recorded even if the user has the name of a component.
+            audit=Audit() if origin.request_id else None,
         )
         timeout_s = max(deadline - time.monotonic(), 0.0)
         with self.around_commit(txn):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -23,9 +23,10 @@ from raftstore.replica.startup import Opened, open_replica
 from raftstore.replica.versions import Versions
 from raftstore.requests.reads_and_writes import ENDED
 from raftstore.settings import StoreConfig
+from raftstore.state import trail
 from raftstore.state.checksum import checksum
 from raftstore.state.subscriptions import Subscriptions
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
 
 log = logging.getLogger(__name__)
 
@@ -106,6 +107,12 @@ class Replica:
         """Yield the events after a log index, or a snapshot and then events (see `Store.feed`). Raises Compacted."""
         async for item in self._subscriptions.subscribe(after):
             yield item
+
+    async def list_trail(self) -> TrailListing:
+        return trail.list_trail(self.core.machine.state)
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return trail.read_trail(self.core.machine.state, keys)
 
     async def checksum(self) -> Checksum:
         """Return the checksum of the applied records, with which readers verify their copies."""

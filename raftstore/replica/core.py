@@ -335,7 +335,7 @@ class ReplicaCore:
         self.on_state(self.machine.state)
         self.compactor.applied(len(command))
         garbage_collection.retained(len(applied.outcomes) + len(applied.events))
-        self.feed.publish(index, applied.events, self.machine.state, self._now_ms())
+        self.feed.publish(index, applied.events, self.machine.state, self._now_ms(), applied.revisions)
         return applied
 
     def restore(self, state: State) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import count
@@ -26,7 +26,17 @@ from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.port import Checksum, Status
 from raftstore.service.wire import error_from_wire, status_from_wire
 from raftstore.state.membership_record import Refused
-from raftstore.types import OLDEST, FeedItem, Outcome, SnapshotEnd, SnapshotStart, Txn
+from raftstore.types import (
+    OLDEST,
+    FeedItem,
+    Key,
+    Outcome,
+    SnapshotEnd,
+    SnapshotStart,
+    TrailListing,
+    TrailValues,
+    Txn,
+)
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +44,7 @@ PROTOCOL = 1
 RECONNECT_S = 0.05  # No back-off is needed, because a failed connection to a local socket is cheap.
 CHECKSUM_S_MAX = 120.0
 # Any other operation may have taken effect although its response is missing.
-_READ_ONLY = frozenset({"read", "checksum", "status", "query", "answer"})
+_READ_ONLY = frozenset({"read", "checksum", "list-trail", "read-trail", "status", "query", "answer"})
 
 
 def _ignore(*_: object) -> None:
@@ -196,6 +206,12 @@ class SocketStore:
             await asyncio.sleep(RECONNECT_S)  # Avoid a busy loop if the store closes each connection at once.
             if in_snapshot:  # The snapshot is incomplete, so request a new one.
                 position, in_snapshot = after if from_snapshot else None, False
+
+    async def list_trail(self) -> TrailListing:
+        return cast("TrailListing", await self._ask(next(self._numbers), ("list-trail",), 5.0))
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return TrailValues(*await self._ask(next(self._numbers), ("read-trail", tuple(keys)), 5.0))
 
     async def checksum(self) -> Checksum:
         response = await self._ask(next(self._numbers), ("checksum",), CHECKSUM_S_MAX)

@@ -8,13 +8,13 @@ It can become the first member of a larger cluster: start a store process on its
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from raftstore.port import Checksum, Status
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
 from raftstore.settings import BadConfig, StoreConfig
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
 
 LEADER_WITHIN_S = 10.0
 
@@ -59,6 +59,12 @@ class EmbeddedStore:
 
     def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
         return self.replica.feed(after)
+
+    async def list_trail(self) -> TrailListing:
+        return await self.replica.list_trail()
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        return await self.replica.read_trail(keys)
 
     async def checksum(self) -> Checksum:
         return await self.replica.checksum()

@@ -7,6 +7,8 @@ connection can then carry requests (left), whose responses (right) may come in a
     (id, "read", timeout_s)                   (id, "ok", index)
     (id, "status")                            (id, "ok", status)
     (id, "checksum")                          (id, "ok", (index, sum))
+    (id, "list-trail")                        (id, "ok", ((name, version, size), ...))
+    (id, "read-trail", keys)                  (id, "ok", (index, values))
     (id, "query", bytes)                      (id, "ok", {member: (bytes, ...)})
     (id, "answer", number, bytes)             (id, "ok", None)
     (id, "transfer" | "add" | "promote" | "remove" | "snapshot", argument, ...)
@@ -45,7 +47,7 @@ from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
 from raftstore.service.wire import error_to_wire, status_to_wire
 from raftstore.state.digest import DIGEST_BYTES
-from raftstore.types import FeedItem, Outcome
+from raftstore.types import FeedItem, Key, Outcome
 
 log = logging.getLogger(__name__)
 
@@ -166,6 +168,10 @@ class Connection(asyncio.Protocol):
                 self._spawn(self._feed(number, after))
             case (int(number), "checksum"):
                 self._spawn(self._do(number, self._replica.checksum()))
+            case (int(number), "list-trail"):
+                self._spawn(self._do(number, self._replica.list_trail()))
+            case (int(number), "read-trail", tuple(keys)):
+                self._spawn(self._do(number, self._replica.read_trail([Key(*key) for key in keys])))
             case (int(number), "status"):
                 self._spawn(self._do(number, self._replica.status()))
             case (int(number), "transfer", str(to)):

@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator
 from raftstore.driver.asyncio_driver import paced
 from raftstore.port import Checksum
 from raftstore.state.digest import MODULUS, STEP
-from raftstore.state.feed import Feed
-from raftstore.state.membership_record import OWN_KIND
+from raftstore.state.feed import HIDDEN_KINDS, Feed
 from raftstore.state.records import record_hash
 from raftstore.types import Record, Scope
 
@@ -25,8 +24,8 @@ async def checksum(feed: Feed) -> Checksum:
     index, records = feed.head, feed.state.records
     async for _ in paced(records.digest.compute(records.scan), SHARE):
         pass
-    own = sum(map(record_hash, records.scan(Scope(OWN_KIND))))
-    return Checksum(index, (records.sum - own) % MODULUS)
+    hidden = await sum_of(record for kind in HIDDEN_KINDS for record in records.scan(Scope(kind)))
+    return Checksum(index, (records.sum - hidden) % MODULUS)
 
 
 async def sum_of(records: Iterable[Record]) -> int:

@@ -34,6 +34,7 @@ from collections.abc import Callable, Iterator
 
 from raftstore import limits
 from raftstore.errors import Compacted
+from raftstore.state import trail
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.state.snapshot import chunks
@@ -43,12 +44,15 @@ from raftstore.types import (
     Commit,
     Event,
     FeedItem,
+    Revision,
     Scope,
     SnapshotChunk,
     SnapshotEnd,
     SnapshotStart,
 )
 
+# The kinds of records that readers do not get.
+HIDDEN_KINDS = (OWN_KIND, trail.KIND)
 # The size of an event without its value: a dozen small objects.
 _EVENT_BYTES = 300
 # Released nodes are freed in bulk, once they exceed 1/_DROPPED_SHARE of the list.
@@ -221,7 +225,14 @@ class Feed:
 
     # --- the writer's side ------------------------------------------------------------
 
-    def publish(self, index: int, events: tuple[Event, ...], state: State, now_ms: int) -> None:
+    def publish(
+        self,
+        index: int,
+        events: tuple[Event, ...],
+        state: State,
+        now_ms: int,
+        revisions: tuple[Revision, ...] = (),
+    ) -> None:
         """Publish an applied entry's events and the resulting state. Indexes that are already published are ignored.
 
         Call it also for an entry without events, so that readers get a bookmark. Events of the store's own records
@@ -235,7 +246,7 @@ class Feed:
         self._state, self._head = state, index
         events = tuple(event for event in events if event.key.kind != OWN_KIND)
         if events:
-            self._link(_Node(index, Commit(index, events), now_ms, state))
+            self._link(_Node(index, Commit(index, events, revisions), now_ms, state))
         self.expire(now_ms)
         self.on_change()
 
@@ -316,8 +327,8 @@ def _index(node: _Node) -> int:
 
 
 def _snapshot(index: int, state: State) -> Iterator[FeedItem]:
-    own = sum(1 for _ in state.scan(Scope(OWN_KIND)))
-    yield SnapshotStart(index, len(state.records) - own)
-    for chunk in chunks(record for record in state.scan() if record.key.kind != OWN_KIND):
+    hidden = sum(1 for kind in HIDDEN_KINDS for _ in state.scan(Scope(kind)))
+    yield SnapshotStart(index, len(state.records) - hidden)
+    for chunk in chunks(record for record in state.scan() if record.key.kind not in HIDDEN_KINDS):
         yield SnapshotChunk(chunk)
     yield SnapshotEnd(index)

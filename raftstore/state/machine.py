@@ -15,7 +15,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftstore import limits
-from raftstore.codec import Batch, CodecError, decode_batch
+from raftstore.codec import Batch, CodecError, decode_batch, pack
+from raftstore.state import trail
 from raftstore.state.records import RecordsEdit, RequestsEdit, State
 from raftstore.types import (
     Absent,
@@ -29,6 +30,8 @@ from raftstore.types import (
     Precondition,
     Put,
     Record,
+    Revision,
+    Scope,
     Txn,
     VersionIs,
 )
@@ -46,12 +49,14 @@ class Applied:
         events: The events of all transactions, in order and with the entry's index. If there are any, they become one
             Commit in the feed.
         request_ids: Each transaction's request ID, in order.
+        revisions: What the entry has added to the audit trail, without values.
     """
 
     index: int
     outcomes: tuple[Outcome, ...] = ()
     events: tuple[Event, ...] = ()
     request_ids: tuple[str, ...] = ()
+    revisions: tuple[Revision, ...] = ()
 
 
 class StateMachine:
@@ -97,6 +102,7 @@ class _Work:
         self.records = RecordsEdit(state.records)
         self.requests = RequestsEdit(state.requests)
         self.events: list[Event] = []
+        self.revisions: list[Revision] = []
         self.rejected = 0
         self.duplicates = 0
         self._applied = Outcome(index)  # shared by all transactions whose preconditions are true
@@ -114,7 +120,7 @@ class _Work:
     def run(self, batch: Batch) -> Applied:
         outcomes = tuple([self._once(txn) for txn in batch.txns])
         request_ids = tuple([txn.request_id if txn is not None else "" for txn in batch.txns])
-        return Applied(self.index, outcomes, tuple(self.events), request_ids)
+        return Applied(self.index, outcomes, tuple(self.events), request_ids, tuple(self.revisions))
 
     def _once(self, txn: Txn | None) -> Outcome:
         if txn is None:
@@ -135,15 +141,33 @@ class _Work:
             holds, version = self._check(precondition)
             if not holds:
                 return Outcome(self.index, position, version)
-        for write in txn.writes:
+        recorder = None if txn.audit is None else trail.Recorder(txn, txn.audit)
+        for position, write in enumerate(txn.writes):
             if isinstance(write, Put):
-                self._put(txn, write.key, write.value)
-            elif isinstance(write, Delete):
-                self._delete(txn, write.key)
-            else:
-                for key in sorted(record.key for record in self.records.done().scan(write.scope)):
-                    self._delete(txn, key)
+                old = self._put(txn, write.key, write.value)
+                if recorder:
+                    recorder.add(position, write.key, old, write.value)
+                continue
+            for key in (write.key,) if isinstance(write, Delete) else self._keys_in(write.scope):
+                if (old := self._delete(txn, key)) and recorder:
+                    recorder.add(position, key, old, None)
+        if recorder:
+            self._record(recorder)
         return self._applied
+
+    def _keys_in(self, scope: Scope) -> list[Key]:
+        """Return the sorted keys of a scope. Those of the audit trail are in none."""
+        return sorted(
+            record.key for record in self.records.done().scan(scope) if record.key.kind != trail.KIND
+        )
+
+    def _record(self, recorder: trail.Recorder) -> None:
+        """Add a transaction's revisions to the audit trail."""
+        index, time_ms = self.index, self.time_ms
+        for revision in recorder.revisions(index, len(self.revisions), self.term, time_ms):
+            self.revisions.append(trail.without_values(revision))
+            for part in trail.parts_of(revision):
+                self.records.put(Record(trail.key_of(part), pack(part), index, time_ms, time_ms))
 
     def _check(self, precondition: Precondition) -> tuple[bool, int]:
         """Whether the precondition is true, and the version of its key (0: absent)."""
@@ -160,20 +184,24 @@ class _Work:
             case Absent():
                 return record is None, version
 
-    def _put(self, txn: Txn, key: Key, value: bytes) -> None:
+    def _put(self, txn: Txn, key: Key, value: bytes) -> Record | None:
         old = self.records.get(key)
         created_ms = old.created_ms if old else self.time_ms
         self.records.put(Record(key, value, self.index, created_ms, self.time_ms))
         self._emit(txn, Op.PUT, key, value, old.version if old else 0, created_ms)
+        return old
 
-    def _delete(self, txn: Txn, key: Key) -> None:
+    def _delete(self, txn: Txn, key: Key) -> Record | None:
         old = self.records.delete(key)
         if old is not None:
             self._emit(txn, Op.DELETE, key, None, old.version, old.created_ms)
+        return old
 
     def _emit(
         self, txn: Txn, op: Op, key: Key, value: bytes | None, previous_version: int, created_ms: int
     ) -> None:
+        if key.kind == trail.KIND:
+            return
         self.events.append(
             Event(
                 *(self.index, self.term, self.time_ms, txn.actor, txn.request_id, txn.cause, txn.via),

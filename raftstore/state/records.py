@@ -15,12 +15,13 @@ from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
 
+import google_crc32c
 from msgspec import Struct
 
 from raftstore.codec import outcome_to_wire, pack, record_to_wire
 from raftstore.persistent_map import Map, MapMutation
 from raftstore.state.digest import Digest, hash_of
-from raftstore.types import Key, Outcome, Record, Scope
+from raftstore.types import TRAIL_KIND, Key, Outcome, Record, Scope
 
 _EMPTY: Map[Any, Any] = Map()
 _NO_NAMES: Map[str, Record] = Map()
@@ -30,6 +31,10 @@ type Meshes = "Map[str, Names]"
 
 
 def record_hash(record: Record) -> int:
+    if (
+        record.key.kind == TRAIL_KIND
+    ):  # it can be most of the state, and CRC32C is ten times as fast as BLAKE2b
+        return hash_of((*record.key, google_crc32c.value(record.value), record.version))
     return hash_of(record_to_wire(record))
 
 

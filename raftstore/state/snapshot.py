@@ -376,8 +376,9 @@ class SnapshotReader:
     def _take_records(self, wire: Any) -> None:
         """Add records, and their hashes to the digest: computing it at the end would block for long."""
         for item in wire:
-            old = self._records.put(codec.record_from_wire(item))
-            self._records_sum += hash_of(item)
+            record = codec.record_from_wire(item)
+            old = self._records.put(record)
+            self._records_sum += record_hash(record)
             if old is not None:
                 self._records_sum -= record_hash(old)
 

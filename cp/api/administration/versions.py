@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
@@ -13,11 +14,13 @@ from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
+from cp.trail.keeper import Keeper
+from cp.trail.segments import UPGRADED
 from mesh.analysis.status.pending_precedence import pending_policies
-from mesh.features import cluster_version
+from mesh.features import Feature, cluster_version
 from raftmesh_api.cluster import DISCARD_UNREADABLE, FINISH_UPGRADE, DiscardedRecords, FinishedUpgrade
 from raftstore.limits import TXN_PRECONDITIONS_MAX, TXN_WRITES_MAX
-from raftstore.types import Delete, Key, Txn, VersionIs
+from raftstore.types import Delete, Key, Put, Txn, VersionIs
 
 
 @route(FINISH_UPGRADE, right=Right.OPERATE, tag="cluster")
@@ -33,7 +36,11 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
     if target > before:
         if blockers := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
-        await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
+        txn = upgrade_txn(view, target, actor, "the upgrade is finished")
+        if before < Feature.AUDIT_TRAIL.version <= target:
+            txn = replace(txn, writes=(*txn.writes, Put(UPGRADED, b"")))
+        await _commit(context, txn)
+        await context.services.get(Keeper).copy_window()
     return FinishedUpgrade(previous_version=before, version=max(before, target), effective_policies=pending)
 
 

@@ -16,6 +16,7 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from cp.trail.segments import has_revisions
 from mesh.records import GUARD_PLAN
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import may_hold_keys, without_keys
@@ -37,7 +38,7 @@ def is_sensitive(key: Key, value: bytes) -> bool:
     """Return whether a record with this plain value must be encrypted."""
     if key.kind == RECORD_KIND:  # most are positions and leases, whose versions a rotation should not change
         return GUARD_PLAN.matches(key) or without_keys(value) != value
-    return is_sensitive_kind(key.kind)
+    return is_sensitive_kind(key.kind) or has_revisions(key)
 
 
 @cache

@@ -84,7 +84,12 @@ class Inventory:
 
     def keyring_unchanged(self) -> Precondition:
         """Return the precondition that the keyring is still as it is here."""
-        return VersionIs(KEYRING, self._own[KEYRING].version) if self.keyring else Absent(KEYRING)
+        return VersionIs(KEYRING, self.keyring_version) if self.keyring else Absent(KEYRING)
+
+    @property
+    def keyring_version(self) -> int:
+        """The log index at which the keyring was written. It must exist."""
+        return self._own[KEYRING].version
 
     def report(self, node_id: str) -> Report:
         """Return the last report of a replica; empty if it has none."""

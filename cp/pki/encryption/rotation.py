@@ -2,7 +2,7 @@
 
 replicas report their master keys
   ──> a new keyring: the first once all have one key, others by `rotate`
-  ──> records are written again with its active key
+  ──> records, and then the audit trail, are written again with its active key
   ──> older data keys are dropped, and replicas purge their disks (raftstore/replica/snapshots/purging.py)
 """
 
@@ -26,6 +26,7 @@ from cp.pki.encryption.master_keys import master_key, master_keys, wrap_checked
 from cp.pki.encryption.store import EncryptedStore
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from cp.trail.keeper import Keeper
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.limits import MIB
@@ -112,6 +113,7 @@ class Rotation:
 
     def __init__(self, context: Context) -> None:
         self._store = context.services.get(EncryptedStore)
+        self._keeper = context.services.get(Keeper)
         self._raft = context.config.raft
         self._leadership = context.leadership
         self._proven: set[str] = set()
@@ -143,6 +145,9 @@ class Rotation:
         if store.inventory.keyring is None:
             return bool(report.master_keys) and await self._switch_on(report.master_keys[0])
         step = next_step(store.inventory, store.keys) if self._leadership.is_leader else None
+        if step is not None and not store.inventory.pending:
+            # This step drops the older keys. No record has one, so no later revision can contain such a value.
+            await self._keeper.rewrite(store.inventory.keyring_version)
         return step is not None and await self._submit(step)
 
     async def _switch_on(self, key_id: str) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from typing import cast
 
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from raftstore.state.digest import MODULUS
 from raftstore.types import (
     OLDEST,
     Absent,
+    Audit,
     Bookmark,
     Commit,
     FeedItem,
@@ -41,6 +42,8 @@ from raftstore.types import (
     SnapshotChunk,
     SnapshotEnd,
     SnapshotStart,
+    TrailListing,
+    TrailValues,
     Txn,
     Write,
 )
@@ -54,6 +57,7 @@ class EncryptedStore:
     Attributes:
         locked: Set permanently, along with `locked_reason`, once a key is missing or `lock` was called.
         on_change: Called when the keyring or a replica's report has changed.
+        prepare: Completes each transaction before it is encrypted.
     """
 
     def __init__(self, inner: Store, settings: Encryption) -> None:
@@ -64,6 +68,7 @@ class EncryptedStore:
         self.inventory = Inventory()
         self.locked = asyncio.Event()
         self.on_change: Callable[[], object] = lambda: None
+        self.prepare: Callable[[Txn], Txn] = lambda txn: txn
         self.locked_reason = ""
         self._moved = asyncio.Event()
 
@@ -76,6 +81,24 @@ class EncryptedStore:
         stored = await self.inner.checksum()
         return Checksum(stored.index, (stored.sum + self.inventory.checksum_offset) % MODULUS)
 
+    async def list_trail(self) -> TrailListing:
+        return await self.inner.list_trail()
+
+    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
+        """Return decrypted records of the audit trail. `plain` can then decrypt the values that they contain."""
+        index, values = await self.inner.read_trail(keys)
+        if self.has_master_keys and self.inventory.index < index:
+            await self.reach(index)  # they may have a key that the feed has yet to bring
+        pairs = zip(keys, values, strict=True)
+        return TrailValues(index, tuple(value and self.plain(key, value) for key, value in pairs))
+
+    def plain(self, key: Key, stored: bytes) -> bytes:
+        """Return the plain form of a value, encrypted or not. Raises Unavailable if its key is missing."""
+        try:
+            return self.keys.plain(key, stored) if stored.startswith(MARK) else stored
+        except KeyProblem as problem:
+            raise Unavailable(f"cannot decrypt the history: {problem}") from None
+
     async def status(self) -> Status:
         return await self.inner.status()
 
@@ -87,7 +110,11 @@ class EncryptedStore:
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
         """Encrypt a transaction's sensitive records, and submit it. Also raises Unavailable if the key is missing."""
         self.check_unlocked()
-        if not any(isinstance(write, Put) and is_sensitive(write.key, write.value) for write in txn.writes):
+        txn = self.prepare(txn)
+        has_substitutes = txn.audit is not None and any(mask.before or mask.after for mask in txn.audit.masks)
+        if not has_substitutes and not any(
+            isinstance(write, Put) and is_sensitive(write.key, write.value) for write in txn.writes
+        ):
             return await self.inner.submit(txn, timeout_s=timeout_s)
         if self.inventory.keyring is None and self.has_master_keys:
             await self._avoid_plain_text(timeout_s)
@@ -98,6 +125,7 @@ class EncryptedStore:
                 writes=tuple(map(self._encrypted, txn.writes)),
                 preconditions=(self.inventory.keyring_unchanged(), *txn.preconditions),
                 request_id=_request_id(txn.request_id, attempt),
+                audit=txn.audit and self._encrypted_masks(txn.audit),
             )
             outcome = await self.inner.submit(conditional, timeout_s=timeout_s)
             if outcome.failed_precondition is None:
@@ -143,10 +171,24 @@ class EncryptedStore:
             await self.reach(outcome.index)
 
     def _encrypted(self, write: Write) -> Write:
+        return Put(write.key, self._stored(write.key, write.value)) if isinstance(write, Put) else write
+
+    def _encrypted_masks(self, audit: Audit) -> Audit:
+        masks = (
+            replace(
+                mask,
+                before=mask.before and self._stored(mask.key, mask.before),
+                after=mask.after and self._stored(mask.key, mask.after),
+            )
+            for mask in audit.masks
+        )
+        return replace(audit, masks=tuple(masks))
+
+    def _stored(self, key: Key, value: bytes) -> bytes:
         keyring = self.inventory.keyring
-        if keyring is None or not isinstance(write, Put) or not is_sensitive(write.key, write.value):
-            return write
-        return Put(write.key, self.keys.encrypt(write.key, write.value, keyring))
+        if keyring is None or not is_sensitive(key, value):
+            return value
+        return self.keys.encrypt(key, value, keyring)
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -208,9 +250,7 @@ class EncryptedStore:
                     self.inventory.put(stored, plain.value)
                 if event.key.kind in OWN_KINDS:
                     self.on_change()
-        return Commit(
-            commit.index, tuple(decrypted for decrypted in shown if decrypted.key.kind not in OWN_KINDS)
-        )
+        return replace(commit, events=tuple(event for event in shown if event.key.kind not in OWN_KINDS))
 
     async def _snapshot(self, index: int, records: list[Record]) -> SnapshotChunk:
         for record in records:

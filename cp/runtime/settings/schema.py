@@ -89,6 +89,23 @@ class Diagnostics(Section, frozen=True):
     limits: Limits = Limits()
 
 
+class HistorySettings(Section, frozen=True):
+    """How long the changes by users are kept (docs/security/audit.md). The leader's settings apply.
+
+    Attributes:
+        max_age: The age after which a change is deleted.
+        max_size_mib: The most memory that the compressed changes may take in each replica, in MiB. Snapshots and
+            backups grow by as much. Beyond it, the oldest changes are deleted early, of which `doctor` warns before.
+    """
+
+    max_age: Annotated[float, Meta(ge=1, extra={"duration": True})] = 400 * 86_400.0
+    max_size_mib: Annotated[int, Meta(ge=1, le=4096)] = 128
+
+    @property
+    def max_bytes(self) -> int:
+        return self.max_size_mib << 20
+
+
 OtlpEndpoint = Annotated[
     str,
     Meta(
@@ -485,6 +502,7 @@ class Config(Section, frozen=True):
     raft: Raft = Raft()
     cluster: ClusterSettings = ClusterSettings()
     store: StoreSettings = StoreSettings()
+    history: HistorySettings = HistorySettings()
     defaults: Defaults = Defaults()
     diagnostics: Diagnostics = Diagnostics()
     tracing: Tracing = Tracing()
