@@ -244,7 +244,7 @@ def txn_to_wire(txn: Txn) -> Wire:
 def txn_from_wire(wire: object) -> Txn:
     audit = None
     if isinstance(wire, tuple) and len(wire) == 7:
-        wire, audit = wire[:6], _converted(wire[6], Audit | None, "txn.audit")
+        audit, wire = _converted(wire[6], Audit | None, "txn.audit"), wire[:6]
     writes, preconditions, actor, request_id, cause, via = _fields(wire, "txn", 6)
     return Txn(
         tuple(_write_from_wire(write) for write in _sequence(writes, "txn.writes")),

@@ -23,7 +23,7 @@ import msgspec
 from msgspec import Struct
 
 from mesh.formats.booleans import parse_bool
-from mesh.formats.durations import format_s, parse_s
+from mesh.formats.durations import format_s, parse_lifetime_s
 
 PREFIXES = ("KUMA_", "RAFTMESH_")  # later ones win
 HIDDEN = "*****"
@@ -75,7 +75,7 @@ class Setting:
     def _parse(self, text: str) -> Any:
         declared = _unwrap(self.type)[0]
         if self.duration:
-            return parse_s(text)
+            return parse_lifetime_s(text)
         if self._is_boolean:
             with contextlib.suppress(ValueError):
                 return parse_bool(text)

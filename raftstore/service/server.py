@@ -38,6 +38,8 @@ from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any, cast
 
+import msgspec
+
 from raftstore import codec, limits
 from raftstore.errors import StoreError
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
@@ -171,7 +173,8 @@ class Connection(asyncio.Protocol):
             case (int(number), "list-trail"):
                 self._spawn(self._do(number, self._replica.list_trail()))
             case (int(number), "read-trail", tuple(keys)):
-                self._spawn(self._do(number, self._replica.read_trail([Key(*key) for key in keys])))
+                wanted = msgspec.convert(keys, list[Key])
+                self._spawn(self._do(number, self._replica.read_trail(wanted)))
             case (int(number), "status"):
                 self._spawn(self._do(number, self._replica.status()))
             case (int(number), "transfer", str(to)):

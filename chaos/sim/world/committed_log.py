@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 
 from raftstore.state.membership_record import OWN_KIND
-from raftstore.types import Commit, Event
+from raftstore.types import Commit, Event, Revision
 
 NEVER = 1 << 62
 
@@ -19,7 +19,7 @@ class CommittedLog:
         self.commits: dict[int, Commit] = {}
         self._events: dict[int, tuple[Event, ...]] = {}
 
-    def add(self, index: int, events: tuple[Event, ...]) -> bool:
+    def add(self, index: int, events: tuple[Event, ...], revisions: tuple[Revision, ...] = ()) -> bool:
         """Whether the events equal those that other replicas derived from the same entry."""
         known = self._events.get(index)
         if known is not None:
@@ -28,7 +28,7 @@ class CommittedLog:
         public = tuple(event for event in events if event.key.kind != OWN_KIND)
         if public:
             self.indexes.insert(bisect_left(self.indexes, index), index)
-            self.commits[index] = Commit(index, public)
+            self.commits[index] = Commit(index, public, revisions)
         return True
 
     def first_after(self, index: int) -> int:
