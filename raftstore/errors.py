@@ -89,6 +89,10 @@ class DiskFull(StoreError):
     retry = True
 
 
+class OutOfDescriptors(DiskFull):
+    """A file cannot be opened, because the process or the host has too many open. It passes as a full disk does."""
+
+
 class DiskFailed(StoreError):
     """A write or sync failed permanently; the process must exit.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import resource
 import time
 from collections import Counter
 
@@ -50,9 +49,3 @@ class PerAddress:
     def alike(self) -> PerAddress:
         """Return a new limiter with the same limit and its own, empty counts."""
         return PerAddress(self._each_max, self._setting)
-
-
-def descriptors(part: int) -> int:
-    """Return the process's limit of open files divided by `part`, but at least 1."""
-    allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return max(1, allowed // part)

@@ -29,8 +29,8 @@ from typing import Protocol, cast
 from aiohttp import web
 
 from cp.limits import API_HEAD_S, API_WRITE_S
-from cp.net import unauthenticated
-from cp.net.address_limit import PerAddress, descriptors
+from cp.net import descriptors, unauthenticated
+from cp.net.address_limit import PerAddress
 from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.net.tls import ALPN
@@ -61,7 +61,7 @@ DESCRIPTORS_PER_CONNECTION = 3
 
 def connections_per_address() -> int:
     """Return the default limit of connections per address, with which one can use half of the file descriptors."""
-    return descriptors(2 * DESCRIPTORS_PER_CONNECTION)
+    return max(1, descriptors.limit() // (2 * DESCRIPTORS_PER_CONNECTION))
 
 
 class GrpcServer(Protocol):
@@ -303,6 +303,8 @@ async def _connected(path: str, name: bytes) -> socket.socket:
     """Return a Unix socket that is bound to the abstract `name` and connected to `path`. Raises OSError."""
     inner = socket.socket(socket.AF_UNIX)
     try:
+        if not descriptors.has_room(inner) and not descriptors.make_room():
+            raise ConnectionRefusedError
         inner.setblocking(False)
         inner.bind(name)
         await asyncio.get_running_loop().sock_connect(inner, path)
@@ -391,7 +393,7 @@ class _Relayed(_Half):
     async def _connect(self, client: asyncio.Transport) -> None:
         inner = _Half(client.close)
         try:
-            with contextlib.suppress(OSError):  # the server is stopping
+            with contextlib.suppress(OSError):  # the server is stopping, or short of descriptors
                 await asyncio.get_running_loop().create_unix_connection(
                     lambda: inner, sock=await _connected(self._path, self._name)
                 )

@@ -23,6 +23,7 @@ from typing import cast
 from aiohttp import web
 
 from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX
+from cp.net import descriptors
 from cp.net.address_limit import PerAddress
 from cp.net.tls.server import TlsServer
 from raftstore.net.slots import network_of
@@ -126,6 +127,7 @@ class Connection(asyncio.Protocol):
     def head_read(self) -> None:
         """Stop the header timeout, because a request's headers are complete. The handler itself has no timeout."""
         self._timeouts.heads.end(self)
+        descriptors.end_idle(self.transport)
 
     async def turn(self) -> None:
         """Charge a request to the CPU budget of the client's address, and first wait if that is overdrawn.
@@ -161,6 +163,7 @@ class Connection(asyncio.Protocol):
             self._owed_s, self._is_trusted = 0.0, False
         self._hold(0)
         self._is_idle = True
+        descriptors.begin_idle(self.transport)
 
     def _hold(self, size_bytes: int | None) -> None:
         """Set the memory charged for the current request, and abort the oldest connections if a budget is exceeded.
@@ -188,6 +191,7 @@ class Connection(asyncio.Protocol):
             self.transport.abort()
             return
         self._timeouts.begin(self._timeouts.heads, self)
+        descriptors.begin_idle(self.transport)
         self._inner.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
@@ -218,6 +222,7 @@ class Connection(asyncio.Protocol):
             self._timeouts.connections.close(self._address)
         self._timeouts.heads.end(self)
         self._timeouts.writes.end(self)
+        descriptors.end_idle(self.transport)
         self._timeouts.memory.hold(self._network, self, 0)
         if self._waiting is not None:
             self._waiting.cancel()
@@ -278,25 +283,20 @@ class Site(web.BaseSite):
 
     @property
     def name(self) -> str:
-        return str(self._opened.getsockname())
+        return repr(self._opened)
 
     async def start(self) -> None:
         await super().start()
         server = self._runner.server
         assert server is not None, "the base class refuses a runner that is not set up"
         tls, connections = self._ssl_context, self.timeouts.connections
-        if tls is not None and connections is not None:
-            self._tls_server = TlsServer(
-                self._opened,
-                tls,
-                lambda: Connection(server(), self.timeouts),
-                connections.alike(),
-                handshake_timeout_s=HANDSHAKE_S,
-                cpu=self.timeouts.cpu,
-            )
-            return
-        self._server = await asyncio.get_running_loop().create_server(
-            lambda: Connection(server(), self.timeouts), sock=self._opened, ssl=tls, backlog=self._backlog
+        self._tls_server = TlsServer(
+            self._opened,
+            tls,
+            lambda: Connection(server(), self.timeouts),
+            connections.alike() if connections else PerAddress(descriptors.limit(), "that of open files"),
+            handshake_timeout_s=HANDSHAKE_S,
+            cpu=self.timeouts.cpu if tls else None,
         )
 
     async def stop(self) -> None:

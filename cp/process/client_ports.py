@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from cp.net.address_limit import PerAddress, descriptors
+from cp.net import descriptors
+from cp.net.address_limit import PerAddress
 from cp.net.slow_clients import ClientTimeouts, Site
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.section import Limits
@@ -44,7 +45,7 @@ def client_timeouts(limits: Limits, setting: str) -> ClientTimeouts:
     Args:
         setting: The name of the settings section with these limits, for log messages.
     """
-    per_address = min(limits.connections_per_address, descriptors(HTTP_DESCRIPTORS_PART))
+    per_address = min(limits.connections_per_address, max(1, descriptors.limit() // HTTP_DESCRIPTORS_PART))
     connections = PerAddress(per_address, f"{setting}.connectionsPerAddress")
     return ClientTimeouts(limits.head_timeout, limits.write_timeout, connections)
 

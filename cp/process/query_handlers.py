@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from cp.api.context import Context
+from cp.net import descriptors
 from cp.process.extensions import Extension
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.reauthorization import REAUTHORIZED, deliver
@@ -27,6 +28,7 @@ def worker_query_server(
     server = WorkerQueryServer()
     stalls = context.services.get_or_create(Stalls)
     server.serve(CLOCK, lambda _: context.live.clock.reading())
+    server.serve(descriptors.SHORTAGE, lambda _: descriptors.shortage())
     server.serve(VIEW_INDEX, lambda _: context.live.view.index)
     server.serve(STALLED_CONTROLLERS, lambda _: stalls.stalled_controllers())
     server.serve(READABILITY, unreadable.respond)

@@ -65,6 +65,7 @@ class Replica(NamedTuple):
         clock_problem: How its clock differs from the cluster's, or "".
         unreadable: The stored records that it cannot decode.
         external_cas: The name of each external CA, with its last error or "".
+        descriptor_shortage: What a lack of file descriptors has caused within the last hour, or "".
     """
 
     config: Config
@@ -76,6 +77,7 @@ class Replica(NamedTuple):
     clock_problem: str = ""
     unreadable: Mapping[ResourceKey, Unreadable] = {}
     external_cas: Sequence[tuple[str, str]] = ()
+    descriptor_shortage: str = ""
 
 
 def replica_check(code: str, severity: Severity, message: str) -> Diagnostic:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
+from cp.net import descriptors
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
+from cp.runtime.queries import ask_all
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.analysis.registry import Category, Needs, select
 from mesh.analysis.runner import ViewAnalysis, load_analyzers
@@ -52,7 +55,19 @@ async def analyze_replica(worker: Worker) -> list[Diagnostic]:
         status = await worker.store.status()
     except StoreError as error:
         return [*diagnostics, replica_check("replicas", "error", f"the store is not responding: {error}")]
-    return diagnostics + await asyncio.to_thread(_run, Needs.REPLICA, snapshot_replica(worker, status))
+    replica = snapshot_replica(worker, status)._replace(
+        descriptor_shortage=await _descriptor_shortage(worker)
+    )
+    return diagnostics + await asyncio.to_thread(_run, Needs.REPLICA, replica)
+
+
+async def _descriptor_shortage(worker: Worker) -> str:
+    """Return what a recent lack of file descriptors has caused in any worker of the replica, or ""."""
+    if worker.workers is not None and worker.config.workers > 1:
+        with contextlib.suppress(StoreError):
+            responses = await ask_all(worker.workers, descriptors.SHORTAGE, None)
+            return max(responses.by_replica.get(worker.config.raft.node_id, ()), default="")
+    return descriptors.shortage()
 
 
 def snapshot_replica(worker: Worker, status: Status) -> Replica:

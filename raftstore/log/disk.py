@@ -12,7 +12,7 @@ import os
 from pathlib import Path
 from typing import Protocol
 
-from raftstore.errors import DiskFailed, DiskFull, StoreError
+from raftstore.errors import DiskFailed, DiskFull, OutOfDescriptors, StoreError
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 
@@ -73,11 +73,17 @@ def disk_error(error: OSError, doing: str) -> StoreError:
         doing: Describes the failed operation in the message.
     """
     text = f"{doing}: {error.strerror or error}"
+    if error.errno in (errno.EMFILE, errno.ENFILE):
+        return OutOfDescriptors(f"{text}; raise the limit (LimitNOFILE, or fs.file-max of the host)")
     return DiskFull(text) if error.errno in NO_SPACE else DiskFailed(text)
 
 
 class RealDisk:
-    """Files in a directory of the operating system. Keeps one descriptor per file it wrote."""
+    """Files in a directory of the operating system.
+
+    It keeps a descriptor of each file that it has written or read whole. So a replica can read old entries of its log
+    even if it cannot open another file.
+    """
 
     def __init__(self, path: Path | str) -> None:
         self.path = Path(path)
@@ -85,6 +91,7 @@ class RealDisk:
         # With O_APPEND, Linux ignores the offset of pwrite, so appends and overwrites need separate descriptors.
         self._open: dict[str, int] = {}
         self._open_at: dict[str, int] = {}
+        self._read: dict[str, int] = {}
 
     def _fd(self, name: str) -> int:
         fd = self._open.get(name)
@@ -103,9 +110,15 @@ class RealDisk:
         return sorted(entry.name for entry in os.scandir(self.path) if entry.is_file())
 
     def read(self, name: str) -> bytes:
-        return (self.path / name).read_bytes()
+        if name not in self._read:
+            self._read[name] = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=self._dir)
+        with open(self._read[name], "rb", buffering=0, closefd=False) as file:
+            file.seek(0)
+            return file.readall()
 
     def read_at(self, name: str, offset: int, size: int) -> bytes:
+        if (kept := self._read.get(name, self._open.get(name))) is not None:
+            return os.pread(kept, size, offset)
         fd = os.open(name, os.O_RDONLY | os.O_CLOEXEC, dir_fd=self._dir)
         try:
             return os.pread(fd, size, offset)
@@ -155,14 +168,14 @@ class RealDisk:
         os.fsync(self._dir)
 
     def close(self) -> None:
-        for name in {*self._open, *self._open_at}:
+        for name in {*self._open, *self._open_at, *self._read}:
             self._forget(name)
         if self._dir >= 0:
             os.close(self._dir)
             self._dir = -1
 
     def _forget(self, name: str) -> None:
-        for known in (self._open, self._open_at):
+        for known in (self._open, self._open_at, self._read):
             fd = known.pop(name, None)
             if fd is not None:
                 os.close(fd)

@@ -6,8 +6,8 @@ that contains them is sent (Raft, figure 2); so during elections the messages wa
 (Node.drain_outbox), not the loop.
 
 A full disk does not end the process: unwritten data is kept, and written again every RETRY_S. Neither
-does a disk that stalls: while a write does not return, nothing becomes durable, so another replica
-should lead. Any other disk failure ends the process (see errors.DiskFailed).
+does a lack of file descriptors, or a disk that stalls: while a write does not return, nothing becomes durable, so
+another replica should lead. Any other disk failure ends the process (see errors.DiskFailed).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Callable
 from functools import partial
 
 from raftstore.driver.interface import Driver, Lane
-from raftstore.errors import DiskFull
+from raftstore.errors import DiskFull, OutOfDescriptors
 from raftstore.log import Batch, Wal
 
 log = logging.getLogger(__name__)
@@ -120,13 +120,13 @@ class GroupCommit:
     def _written(self, batch: Batch, result: float | BaseException) -> None:
         self.under_way = None
         if isinstance(result, DiskFull):
-            self._wait_for_space(str(result))
+            self._wait_for_space(result)
             return
         if isinstance(result, BaseException):
             self._on_failed(result)
             return
         if self.full:
-            log.warning("disk space is available again: writes resume")
+            log.warning("the log can be written again: writes resume")
             self.full = ""
         self.syncs += 1
         self._samples.append((self._driver.clock(), result))
@@ -135,10 +135,11 @@ class GroupCommit:
             self.schedule()
             self._on_durable()
 
-    def _wait_for_space(self, reason: str) -> None:
+    def _wait_for_space(self, error: DiskFull) -> None:
         if not self.full:
-            log.error("disk full: writes are rejected until space is free: %s", reason)
-        self.full = reason
+            cause = "out of file descriptors" if isinstance(error, OutOfDescriptors) else "disk full"
+            log.error("%s: writes are rejected until that has passed: %s", cause, error)
+        self.full = str(error)
         self._driver.later(RETRY_S, self._try_again)
 
     def _try_again(self) -> None:

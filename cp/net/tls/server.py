@@ -1,7 +1,8 @@
 """Accept TLS connections, and count each against its client's limit before the handshake begins.
 
 asyncio's own server reports a connection only after its TLS handshake. A client that opens connections and sends
-nothing would not be counted, and could use up the process's file descriptors.
+nothing would not be counted, and could use up the process's file descriptors. Nor can it keep descriptors in
+reserve (cp/net/descriptors.py), so ports without TLS use this server too.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 
+from cp.net import descriptors
 from cp.net.address_limit import PerAddress
 from cp.net.tls.alerts import CONNECTION
 from cp.net.tls.handshake_queue import HandshakeQueue
@@ -50,7 +52,7 @@ class TlsServer:
         handshakes: Limits the unfinished handshakes of each address.
         shutdown_timeout_s: How long a closing TLS connection waits for its client.
         unbuffered: Whether to use the transport of sockets.py, which saves memory with thousands of idle connections.
-        cpu: The budget to which handshakes are charged. A handshake waits while its address is overdrawn.
+        cpu: The budget to which handshakes are charged, if any. A handshake waits while its address is overdrawn.
         idle: If set, handshakes wait while the process is busy.
     """
 
@@ -68,7 +70,7 @@ class TlsServer:
         idle: IdleQueue | None = None,
     ) -> None:
         self._queue = HandshakeQueue(idle, handshake_timeout_s) if idle is not None else None
-        self._cpu = cpu if cpu is not None else CpuBudget()
+        self._cpu = cpu
         self._listening = listening
         self._tls = tls
         self._unbuffered = unbuffered
@@ -99,7 +101,11 @@ class TlsServer:
         self._loop.add_reader(self._listening, self._accept)
 
     def _accept(self) -> None:
-        for _ in range(ACCEPTED_AT_ONCE):
+        for accepted in range(ACCEPTED_AT_ONCE):
+            has_room = descriptors.has_room(self._listening)
+            # Only in the first round is a client known to wait. The next call finds the descriptor that was freed.
+            if not has_room and (accepted or descriptors.make_room()):
+                return
             try:
                 connection, (address, *_rest) = self._listening.accept()
             except BlockingIOError, InterruptedError, ConnectionAbortedError:
@@ -109,7 +115,7 @@ class TlsServer:
                 self._loop.remove_reader(self._listening)
                 self._retry = self._loop.call_later(ACCEPT_RETRY_S, self._listen)
                 return
-            if not self._handshakes.open(address):
+            if not has_room or not self._handshakes.open(address):
                 connection.close()
             elif self._queue is None:
                 self._on_turn(connection, address, may_begin=True)
@@ -161,8 +167,9 @@ class TlsServer:
             # A silent client costs no handshake, so it must not use up the budget of others at its address.
             await until_ready(connection.fileno(), self._loop.add_reader, self._loop.remove_reader)
         # Only the clients of a port with a queue are known to try again.
-        async with asyncio.timeout(TURN_WAIT_S if self._queue is not None else None):
-            await self._cpu.turn(network, HANDSHAKE_CPU_S)
+        if self._cpu is not None:
+            async with asyncio.timeout(TURN_WAIT_S if self._queue is not None else None):
+                await self._cpu.turn(network, HANDSHAKE_CPU_S)
         if self._unbuffered and self._tls is not None:
             peer = connection.getpeername()
             secured = await handshake(connection, self._tls)

@@ -12,6 +12,7 @@ from cp.auth.key_rotation import running_rotation
 from cp.key_rotation.inventory import former_members
 from cp.membership.admission import awaits_vote, is_voter
 from cp.membership.promotion import VOTERS_MIN
+from cp.net import descriptors
 from cp.pki.encryption.rotation import member_ids
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.rollouts.mtls_rollout import waiting_messages
@@ -69,6 +70,9 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
         )
     if status.read_only_reason:
         yield replica_check("disk", "error", f"{status.id} rejects writes: {status.read_only_reason}")
+    if replica.descriptor_shortage:
+        text = f"within the last hour, {status.id} {replica.descriptor_shortage}"
+        yield replica_check("replicas", "warning", f"{text}; {descriptors.REMEDY}")
     if replica.stale_reason:
         yield replica_check(
             "replicas", "warning", f"{status.id} serves no new proxies: {replica.stale_reason}"

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from raftstore.errors import Unavailable, UnknownOutcome
+from raftstore.limits import WAL_SEGMENT_BYTES
 from raftstore.port import Status
 from raftstore.types import Key, Put, Txn
 from tests.support.process.cluster import Cluster, StoreProcess
@@ -70,6 +71,23 @@ async def test_a_leader_whose_disk_is_full_hands_over_and_comes_back(cluster: Cl
     await cluster.until("it writes again", resumed)
     await other.store.submit(put("after"))
     await cluster.caught_up()
+
+
+async def test_a_replica_that_cannot_open_a_file_waits_and_resumes(tmp_path: Path) -> None:
+    async with Cluster(tmp_path, 1) as cluster:
+        cluster.start()
+        node = await cluster.leader()
+        assert node.process is not None
+        limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        large = Txn((Put(Key("Thing", "default", "large"), b"x" * 1_000_000),))
+        with pytest.raises(Unavailable, match="Too many open files; raise the limit"):
+            for _ in range(WAL_SEGMENT_BYTES // 1_000_000 + 5):
+                with contextlib.suppress(UnknownOutcome):  # the one that needs the next segment
+                    await node.store.submit(large, timeout_s=2.0)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
+        assert (await cluster.written(node, put("after"))).applied
+        assert "out of file descriptors" in node.log()
 
 
 async def test_a_single_node_with_a_full_disk_rejects_writes_until_space_returns(tmp_path: Path) -> None:
