@@ -2,19 +2,23 @@
 
 The content goes to a new file with a random name, which is created exclusively and then renamed. So it is never written
 through a link, or into a file that another user has prepared, and it never inherits the owner or mode of an older file.
+Its writer holds a lock on it, which tells it apart from the file of a process that was killed.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import fcntl
 import os
+import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
 _DEVICES = (Path("/dev"), Path("/dev/fd"))
+_TEMPORARY = re.compile(r"\..+\.[0-9a-f]{16}\.tmp")
 
 
 @contextlib.contextmanager
@@ -32,8 +36,7 @@ def private_file(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iter
     """
     if path.absolute().parent in _DEVICES or (path.exists() and not path.is_file()):
         raise OSError(errno.EINVAL, "not a regular file", str(path))
-    temporary = path.with_name(f"{_prefix(path)}{os.urandom(8).hex()}.tmp")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    temporary, descriptor = _create_locked(path)
     try:
         with open(descriptor, "wb") as file:
             os.fchmod(descriptor, mode)
@@ -41,13 +44,25 @@ def private_file(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iter
             file.flush()
             if durable:
                 os.fsync(descriptor)
-        temporary.replace(path)
+            temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)
         raise
     if durable:
         with contextlib.suppress(PermissionError):  # a directory that may be written, but not read
             sync_dir(path.parent)
+
+
+def _create_locked(path: Path) -> tuple[Path, int]:
+    """Create and lock a temporary file beside a path, and return its path and descriptor."""
+    while True:
+        temporary = path.with_name(f".{path.name[:50]}.{os.urandom(8).hex()}.tmp")
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with contextlib.suppress(OSError):  # without locks, `remove_unfinished` removes nothing either
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+        if temporary.exists():  # otherwise `remove_unfinished` got the lock first
+            return temporary, descriptor
+        os.close(descriptor)
 
 
 def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
@@ -98,13 +113,14 @@ def _entries_of_root(directory: Path) -> Iterator[tuple[int, os.stat_result]]:
 
 
 def remove_unfinished(path: Path) -> None:
-    """Delete the temporary files of interrupted writes to a path.
-
-    The caller must be its only writer. Raises OSError.
-    """
-    for entry in path.parent.iterdir():
-        if entry.name.startswith(_prefix(path)) and entry.suffix == ".tmp":
-            entry.unlink(missing_ok=True)
+    """Delete the temporary files that killed writers have left beside a path, as far as that is permitted."""
+    for entry in path.parent.glob(".*.tmp"):
+        if _TEMPORARY.fullmatch(entry.name):
+            with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
+                descriptor = os.open(entry, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+                opened.callback(os.close, descriptor)
+                fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                entry.unlink()
 
 
 def sync_dir(path: Path) -> None:
@@ -114,7 +130,3 @@ def sync_dir(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-def _prefix(path: Path) -> str:
-    return f".{path.name[:50]}."

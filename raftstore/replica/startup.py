@@ -11,18 +11,20 @@ from dataclasses import dataclass
 
 from raftstore.consensus.core import SnapshotMeta
 from raftstore.driver.interface import Address
-from raftstore.errors import DiskFailed
+from raftstore.errors import DiskFailed, WrongDataDir
 from raftstore.log import RealDisk
 from raftstore.log.data_directory import DataDir
 from raftstore.log.group_commit import ReplicaWal
+from raftstore.log.restoring import check_restored
 from raftstore.membership.addresses import is_anywhere
 from raftstore.membership.positions import RevertedOnlyVoter
 from raftstore.net.duplicates import DuplicateReplica
 from raftstore.net.tls import Tls, load_tls
 from raftstore.replica import garbage_collection
+from raftstore.replica.status import INTERRUPTED
 from raftstore.settings import StoreConfig, parse_address
 from raftstore.state.machine import StateMachine
-from raftstore.state.snapshot import load_latest
+from raftstore.state.snapshot import load_latest, prune
 from raftstore.state.storage import Storage
 
 log = logging.getLogger(__name__)
@@ -84,6 +86,7 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
                     aside or "no directory: there was none",
                 )
             directory.check_not_duplicate()
+            _check_complete(config, directory)
             snapshots, logs = (
                 undo.enter_context(closing(RealDisk(path)))
                 for path in (directory.snapshot_path, directory.wal_path)
@@ -91,6 +94,7 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
             with garbage_collection.retaining():
                 snapshot = load_latest(snapshots, cluster_id=cluster_id)
                 wal = ReplicaWal.open(logs, cluster_id=cluster_id, node_id=config.node_id)
+            prune(snapshots)  # what a killed process has left
         except OSError as error:
             raise DiskFailed(f"{config.data_dir}: {error.strerror or error}") from error
         undo.pop_all()
@@ -111,6 +115,16 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
     )
     storage = Storage(cluster_id, directory, snapshots, wal, machine, meta)
     return Opened(tls, listen, directory, storage, _own_addresses(config, directory))
+
+
+def _check_complete(config: StoreConfig, directory: DataDir) -> None:
+    """Raise WrongDataDir if the replica has a part of its data, and cannot get the rest from peers."""
+    check_restored(directory.path)
+    peers = {*config.peers, *directory.addresses()} - {config.node_id}
+    if directory.recovering and not peers and not config.seeds:
+        raise WrongDataDir(
+            f"{config.data_dir} is incomplete, and there is no replica to rebuild it from; {INTERRUPTED}"
+        )
 
 
 def _own_addresses(config: StoreConfig, directory: DataDir) -> list[Address]:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Links
 from raftstore.errors import OVERLOADED
+from raftstore.log import restoring
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.controller import Membership
@@ -14,6 +15,11 @@ from raftstore.membership.positions import Positions
 from raftstore.port import Member, Status
 from raftstore.state.membership_record import Wanted
 from raftstore.state.storage import Storage
+
+INTERRUPTED = (
+    f"if a restore was interrupted, {restoring.REMEDY}; "
+    "if `cluster recover` was, the former data is in set-aside-N"
+)
 
 
 class StatusReporter:
@@ -69,6 +75,8 @@ class StatusReporter:
             return self._membership.excluded
         if problem := self._positions.problem():
             return f"{me} has no leader: {problem}"
+        if self._storage.directory.recovering:
+            return f"the data of {me} is incomplete, and a quorum of other replicas must rebuild it; {INTERRUPTED}"
         reached = [peer for peer in node.voters if peer == me or self._links.connected(peer)]
         if 2 * len(reached) <= len(node.voters):
             others = " or ".join(peer for peer in node.voters if peer not in reached)

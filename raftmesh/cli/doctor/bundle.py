@@ -26,7 +26,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import Unreachable
 from raftmesh_api.version import version
-from raftstore.private_files import private_file
+from raftstore.private_files import private_file, remove_unfinished
 
 DEFAULT_NAME = "raftmesh-bundle-TIME.tar.gz"
 # The timeouts for one request and for the whole bundle.
@@ -70,6 +70,7 @@ def write_bundle(
     """
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     path = Path(file.replace("TIME", stamp) if file == DEFAULT_NAME else file)
+    remove_unfinished(path)
     try:
         with private_file(path) as opened, tarfile.open(fileobj=opened, mode="w:gz") as archive:
             collector = _Collector(connection)

@@ -24,7 +24,7 @@ from raftmesh.client.client import Client
 from raftmesh.client.errors import Unreachable
 from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
-from raftstore.private_files import private_file
+from raftstore.private_files import private_file, remove_unfinished
 from raftstore.state.snapshot import Header, SnapshotReader
 
 
@@ -47,6 +47,8 @@ def backup(path: Path, report: str, connection: Connection) -> None:
     is_piped = str(path) == "-"
     if is_piped and is_terminal(sys.stdout):
         raise CommandError("--output -: standard output is a terminal; redirect it, or specify a file")
+    if not is_piped:
+        remove_unfinished(path)
     reader, size = SnapshotReader("the backup"), 0
     try:
         with _standard_output() if is_piped else private_file(path) as file, Progress() as progress:

@@ -27,6 +27,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, pluralize, show
 from raftmesh.cli.parameters import PATH, flag, output_option, pass_flags
 from raftstore.errors import StoreError
+from raftstore.log.restoring import restoring
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
 from raftstore.private_files import keeping_owner
 from raftstore.replica.offline_recovery import read_state
@@ -125,7 +126,7 @@ def restore(
                 "--tls-dir: required with several voters, which use mutual TLS; create a new CA with `raftmesh cert ca`"
             )
         cluster = cluster_id(flags.tls_dir / CA_CERT) if flags.tls_dir else node_id
-        with Progress() as progress, keeping_owner(data_dir):
+        with Progress() as progress, keeping_owner(data_dir), restoring(data_dir):
             progress.show(f"verifying {file}")
             state = read_backup(file).state
             records = _decrypted(state, flags.config)

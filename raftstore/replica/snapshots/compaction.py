@@ -127,7 +127,7 @@ class Compactor:
         term = node.term_at(index)
         if index <= self.index or term is None:
             return self.index
-        began, self._bytes = self._driver.clock(), 0
+        began, covered_bytes = self._driver.clock(), self._bytes
         voters = node.voters_at(index)
         pace = self._procedures.pace(SHARE)
         await self._paced(pace, state.compute_digest())
@@ -140,7 +140,8 @@ class Compactor:
         finally:
             self._writing = set()
         if index > self.index:  # else a newer one from the leader was installed meanwhile
-            self.index = index
+            # Only now, so that a snapshot that has failed is still due.
+            self.index, self._bytes = index, max(0, self._bytes - covered_bytes)
             await self._drop(index)
         log.info(
             "wrote a snapshot at index %d: %d bytes in %.1f s", index, size, self._driver.clock() - began

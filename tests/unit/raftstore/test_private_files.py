@@ -43,11 +43,12 @@ def test_a_failed_write_keeps_the_old_file_and_leaves_no_temporary_file(tmp_path
     assert [each.read_text() for each in tmp_path.iterdir()] == ["before"]
 
 
-def test_temporary_files_of_a_killed_writer_are_removed(tmp_path: Path) -> None:
+def test_only_the_temporary_files_of_killed_writers_are_removed(tmp_path: Path) -> None:
     (tmp_path / "other").touch()
-    with pytest.raises(FileNotFoundError), private_file(tmp_path / "key"):
+    (tmp_path / ".former.0123456789abcdef.tmp").touch()
+    with private_file(tmp_path / "running"):
         remove_unfinished(tmp_path / "key")
-    assert [each.name for each in tmp_path.iterdir()] == ["other"]
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["other", "running"]
 
 
 def test_writing_a_private_file_over_a_fifo_raises(tmp_path: Path) -> None:

@@ -45,6 +45,14 @@ async def test_startup_errors_name_the_missing_certificate_or_unusable_directory
         await open_replica(config(tmp_path))
 
 
+async def test_incomplete_data_without_peers_is_refused_with_the_remedy(tmp_path: Path) -> None:
+    opened = await open_replica(config(tmp_path))
+    opened.directory.set_aside()
+    await opened.close()
+    with pytest.raises(WrongDataDir, match="if a restore was interrupted, delete the data directory"):
+        await open_replica(config(tmp_path))
+
+
 async def test_a_failed_start_leaks_no_file_descriptors(tmp_path: Path) -> None:
     await (await open_replica(config(tmp_path))).close()
     (tmp_path / "data" / "snapshots" / f"{7:020d}.snap").write_bytes(b"no snapshot")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import threading
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from chaos.waiting import REACTION_S, eventually
 from raftstore import limits
 from raftstore.errors import DiskFull
 from raftstore.log import RealDisk
+from raftstore.replica.snapshots import compaction
 from raftstore.replica.snapshots.compaction import write_file
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
@@ -82,6 +84,34 @@ async def test_no_new_snapshot_is_taken_without_new_entries(tmp_path: Path) -> N
     first = await store.replica.admin.snapshot()
     assert await store.replica.admin.snapshot() == first
     await store.close()
+
+
+async def test_a_snapshot_that_had_no_room_is_tried_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction, "RETRY_S", 0.05)
+    store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path), snapshot_bytes=10_000))
+    disk, failures = store.replica.core.storage.snapshots, [OSError(errno.ENOSPC, "No space left")] * 2
+    append = disk.append
+
+    def append_if_room(name: str, data: bytes) -> None:
+        if failures:
+            raise failures.pop()
+        append(name, data)
+
+    monkeypatch.setattr(disk, "append", append_if_room)
+    await store.submit(put("large", b"x" * 20_000))
+    await eventually(lambda: snapshot_names(disk), "a snapshot is written", within_s=REACTION_S)
+    await store.close()
+    assert not failures
+
+
+async def test_a_start_removes_the_file_of_a_killed_snapshot(tmp_path: Path) -> None:
+    await (await EmbeddedStore.open(config(tmp_path))).close()
+    left = tmp_path / "data" / "snapshots" / f"{7:020d}.snap.tmp"
+    left.write_bytes(b"half")
+    await (await EmbeddedStore.open(config(tmp_path))).close()
+    assert not left.exists()
 
 
 def write(disk: MemoryDisk, chunks: Iterable[bytes]) -> int:
