@@ -20,7 +20,7 @@ from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.manual import recorded_help
-from raftmesh.cli.output import discard_output, filtered_output
+from raftmesh.cli.output import filtered_output, report_os_error
 from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
 
@@ -163,9 +163,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return shell_complete(root, {}, PROGRAM, COMPLETION_VARIABLE, instruction)
     with filtered_output():
         try:
-            return _run(sys.argv[1:] if argv is None else argv)
-        except click.exceptions.Exit as done:
-            return done.exit_code
+            return _run_and_flush(sys.argv[1:] if argv is None else argv)
         except click.UsageError as error:
             return report_usage_error(error)
         except (CommandError, RunnerError) as error:
@@ -173,14 +171,25 @@ def main(argv: Sequence[str] | None = None) -> int:
             return error.exit_code if isinstance(error, RunnerError | HarmfulWrite) else 1
         except KeyboardInterrupt:
             return 130
-        except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe
-            discard_output()
-            return 0
+        except OSError as error:
+            report_os_error(error)
+            return 1
 
 
 def root_context() -> click.Context:
     """Return a context of the program that has parsed no arguments."""
     return click.Context(root, info_name=PROGRAM, **root.context_settings)
+
+
+def _run_and_flush(argv: Sequence[str]) -> int:
+    """Run a command, which has succeeded only once its output is written. Raises OSError."""
+    try:
+        status = _run(argv)
+    except click.exceptions.Exit as done:
+        status = done.exit_code
+    if sys.__stdout__ is not None:
+        sys.stdout.flush()
+    return status
 
 
 def _run(argv: Sequence[str]) -> int:

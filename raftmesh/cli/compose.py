@@ -399,7 +399,7 @@ def run_test(command: Sequence[str], selection: ProjectFlags, flags: ScenarioFla
         show(output, report, *(_report_lines(report, flags.report_dir) if report.results else ()))
         sys.stdout.flush()
     except BrokenPipeError:
-        # Other commands then exit with 0, which would pass for a successful test.
+        # The exit status must remain the result of the test.
         discard_output()
     return report.exit_status
 

@@ -10,6 +10,7 @@ https://no-color.org: NO_COLOR switches colours off wherever it is set to someth
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import sys
@@ -64,6 +65,18 @@ def filtered_output() -> Iterator[None]:
 def discard_output() -> None:
     """Send standard output to /dev/null after its reader has left, so that the flush at the exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+
+
+def report_os_error(error: OSError) -> None:
+    """Print an error of the operating system that ends a command, such as a full disk or a closed pipe, in one line."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        discard_output()
+    is_output = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EPIPE)
+    subject = error.filename or ("the output is incomplete" if is_output else type(error).__name__)
+    with contextlib.suppress(OSError):  # standard error may be the same file
+        print(f"Error: {subject}: {error.strerror or error}", file=sys.stderr)
 
 
 def write_raw(text: str, stream: TextIO | None = None) -> None:
