@@ -2,7 +2,8 @@
 
 Failover: the addresses are tried in turn, beginning with the one that responded last. A write moves on to the next
 address freely only if it was certainly not applied. Otherwise it is sent again only if the control plane recognises
-its request id, and with a warning; if that does not succeed, the outcome is reported as unknown (ADR 83).
+its request id, and with a warning. While replicas are merely late, that is repeated several times, also at the same
+address. If it does not succeed, the outcome is reported as unknown (ADR 83).
 
 Discovery: the replicas that the control plane lists are tried after the configured addresses (ADR 194). A read
 also leaves a replica without a quorum, if another has one; otherwise its result comes with a warning.
@@ -63,6 +64,8 @@ TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but a
 SEARCH_PAUSE_S = 10.0
 # A load balancer may choose the same bad replica several times in a row, because it also serves other clients.
 BALANCED_ATTEMPTS = 6
+# A write that is late is repeated only within this time: the control plane remembers a request id for ten minutes.
+REPEATS_MAX, REPEAT_WITHIN_S, REPEAT_PAUSE_S = 8, 120.0, 0.5
 _DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
 # These concern the replica that the user has named, so a learned one cannot stand in for it.
 _OF_ONE_REPLICA = ("/cluster/checks", "/cluster/snapshot", "/healthy", "/ready")
@@ -415,7 +418,8 @@ class Session:
         may_be_applied = False
         remedy = ""
         retriable: set[str] = set()
-        for address in self._attempts(path, retriable):
+        late: list[str] = []
+        for address in self._attempts(path, retriable, late):
             if may_be_applied:
                 if request.method == "POST" and path not in ("/transactions", "/guards", "/canaries"):
                     break
@@ -437,14 +441,17 @@ class Session:
                 may_be_applied |= is_write and not isinstance(error, NotSent)
                 if error.was_closed:
                     retriable.add(address)
+                if is_write and not isinstance(error, NotSent):
+                    late.append(address)
                 continue
             failures.append(f"{address}: {self._error(unavailable)}")
             if _concerns_one_replica(unavailable):
                 retriable.add(address)
-            if (
-                unavailable.status not in TRY_ANOTHER
-            ):  # perhaps refused only because the first attempt was applied
-                break
+            # A 429 gets here only after an attempt that may still occupy the replica.
+            if is_write and unavailable.status in (429, 504):
+                late.append(address)
+            elif unavailable.status not in TRY_ANOTHER:
+                break  # perhaps refused only because the first attempt was applied
             # A replica responds with 503 only if it has written nothing; a proxy in front of it cannot know.
             may_be_applied |= is_write and not (
                 unavailable.status == 503 and INDEX_HEADER in unavailable.headers
@@ -452,18 +459,20 @@ class Session:
         if may_be_applied:
             remedy = "check `raftmesh history` before you repeat it"
             raise UnknownOutcome(
-                f"the write may or may not have been applied; {remedy}: {'; '.join(failures)}"
+                f"the write may or may not have been applied; {remedy}: {'; '.join(dict.fromkeys(failures))}"
             )
         if unavailable is None:
             raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}", remedy=remedy)
         return unavailable
 
-    def _attempts(self, path: str, retriable: set[str]) -> Iterator[str]:
+    def _attempts(self, path: str, retriable: set[str], late: list[str]) -> Iterator[str]:
         """Yield the address for each attempt of a request: each candidate once, but a load balancer several times.
 
         Args:
             retriable: The caller adds an address after a failure that another replica behind it might not have.
+            late: The caller adds an address that has received a write, but not decided it in time. It is tried again.
         """
+        deadline = time.monotonic() + REPEAT_WITHIN_S
         for address in self._candidates(path):
             yield address
             if address in retriable and path not in _OF_ONE_REPLICA and self._has_healthy_replica(address):
@@ -472,6 +481,11 @@ class Session:
                     yield address
                     if address not in retriable:
                         break
+        for _ in range(0 if path.startswith("/cluster/") else REPEATS_MAX):  # those have no request id
+            if not late or time.monotonic() > deadline:
+                return
+            time.sleep(REPEAT_PAUSE_S)
+            yield late.pop(0)
 
     def _candidates(self, path: str) -> list[str]:
         """Return the addresses to try, in order."""

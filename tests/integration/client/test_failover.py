@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+import yaml
 from aiohttp import web
 
 import raftmesh
+from raftstore.errors import UnknownOutcome
 from tests.support.cli.running import Cli, Host
 from tests.support.cp.worker import Api
 
@@ -84,6 +87,28 @@ async def test_a_non_idempotent_write_whose_response_is_lost_raises_unknown_outc
         with caplog.at_level("INFO", "raftmesh.client"), pytest.raises(raftmesh.UnknownOutcome):
             await asyncio.to_thread(client.call, "POST", "/cluster/encryption/rotate", body={})
     assert lossy in caplog.text and open_api.base not in caplog.text
+
+
+async def test_a_batch_that_passes_its_deadline_is_repeated_and_applied_once(
+    open_api: Api, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, late = open_api.worker.store, []
+    submit = store.submit
+
+    async def submit_late(txn, **options):
+        outcome = await submit(txn, **options)
+        if len(txn.writes) >= 1000 and len(late) < 2:
+            late.append(txn.request_id)
+            raise UnknownOutcome("the write was sent to the leader, which did not respond in time")
+        return outcome
+
+    monkeypatch.setattr(store, "submit", submit_late)
+    secrets = ({"type": "GlobalSecret", "name": f"s-{n}", "data": "QUJD"} for n in range(1001))
+    (tmp_path / "secrets.yaml").write_text(yaml.safe_dump_all(secrets))
+    ran = await cli("apply", "--in-batches", "-f", str(tmp_path / "secrets.yaml"), api=open_api)
+    assert ran.status == 0, ran.err
+    assert late[0] == late[1] and ran.out.count("Created") == 1001
+    assert (await open_api.get("/history?type=GlobalSecret&name=s-0")).json["total"] == 1
 
 
 async def test_dry_runs_and_refused_connections_fail_over_without_a_warning(
