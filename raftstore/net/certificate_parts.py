@@ -62,6 +62,14 @@ def certificate_builder(
     )
 
 
+def backdated(now_s: float, lifetime_s: float, skew_s: float) -> float:
+    """Return the start of validity of a CA's or a server's certificate: a tenth of its lifetime ago, at least `skew_s`.
+
+    The clock may be far ahead, and be corrected later. A new certificate would not help then: clients trust this one.
+    """
+    return max(0.0, now_s - max(lifetime_s / 10, skew_s))
+
+
 def new_ec_key() -> ec.EllipticCurvePrivateKey:
     """Return a new P-256 key. Takes a fraction of a millisecond."""
     return ec.generate_private_key(ec.SECP256R1())

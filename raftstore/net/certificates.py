@@ -34,6 +34,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from raftstore.errors import StoreError
 from raftstore.net.certificate_parts import (
+    backdated,
     certificate_builder,
     common_name,
     host_name,
@@ -264,8 +265,10 @@ def peer_identity(peer_certificate: Mapping[str, Any]) -> Identity:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: int
 ) -> x509.CertificateBuilder:
-    now = time.time()
-    return certificate_builder(subject, issuer, key, now - CLOCK_SKEW_S, now + days * DAY_S)
+    now, lifetime_s = time.time(), days * DAY_S
+    return certificate_builder(
+        subject, issuer, key, backdated(now, lifetime_s, CLOCK_SKEW_S), now + lifetime_s
+    )
 
 
 def _uris(certificate: x509.Certificate) -> list[str]:

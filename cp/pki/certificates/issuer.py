@@ -18,7 +18,7 @@ from cp.pki.certificates.ca_backends import Backend, ReadFile, backend_of
 from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
 from cp.pki.certificates.signing import IssueRemotely, NotSigned, Signing, ca_of
 from cp.pki.certificates.source_files import NotReadYet, SourceFiles
-from cp.pki.certificates.x509 import InvalidCa, KeyType
+from cp.pki.certificates.x509 import SKEW_S, InvalidCa, KeyType
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 # The system's clock may be set, and goes on while the machine is suspended, when timers stop. So the clock is read at
 # least this often.
-WALL_CLOCK_LOOK_S = 30.0
+WALL_CLOCK_LOOK_S = 10.0
 # Kinds that determine the CA of a mesh and its settings.
 _DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
 _NO_ROTATION = (b"", False)
@@ -106,6 +106,7 @@ class Issuer:
         self._files = SourceFiles(source_dir, self._reload_all_signers)
         self._clock = clock or live.clock
         self._now_s = self._clock.latest
+        self._seen_s = 0.0  # the latest time that the clock has shown since it was last set back
         self._schedule = RenewalSchedule()
         self._handles: dict[Entry, Handle] = {}
         self._problems: dict[str, str] = {}
@@ -226,6 +227,7 @@ class Issuer:
     def _arm(self) -> None:
         """Issue the due certificates, and set the timer for the next one."""
         loop, now_s = asyncio.get_running_loop(), self._now_s()
+        self._follow_clock()
         for entry, signer in self._schedule.due(now_s, loop.time()):
             task = loop.create_task(self._issue(entry, signer))
             self._tasks.add(task)
@@ -236,6 +238,15 @@ class Issuer:
         times = [self._schedule.next_retry_s(), _timer_s(self._schedule.next_renewal_s(), now_s)]
         if known := [time_s for time_s in times if time_s is not None]:
             self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
+
+    def _follow_clock(self) -> None:
+        """Renew all certificates if the clock was set back, because those from before are not valid yet."""
+        earliest_s = self._clock.now()
+        if earliest_s < self._seen_s - SKEW_S:
+            self._schedule.renew_all()
+        elif earliest_s < self._seen_s:
+            return
+        self._seen_s = earliest_s
 
     async def _issue(self, entry: Entry, signer: Signer) -> None:
         uris = entry.identity.certificate_uris

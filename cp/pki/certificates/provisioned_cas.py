@@ -101,7 +101,8 @@ def admin_client(bundle: bytes, now_s: float) -> Pair:
     # A bundle that 0.3.0 has created ends with another certificate and key.
     key, _, _ = rest.partition(_BEGIN_OF_CERTIFICATE)
     ca = Ca(Pair(certificate + _END_OF_CERTIFICATE, key))
-    return ca.issue(now_s, TEN_YEARS_S, dns=CONTROL_PLANE_NAME).pair
+    begin_s = ca.certificate.not_valid_before_utc.timestamp()  # the clock may be set back later
+    return ca.issue(now_s, TEN_YEARS_S, begin_s=begin_s, dns=CONTROL_PLANE_NAME).pair
 
 
 _BEGIN_OF_CERTIFICATE = b"-----BEGIN CERTIFICATE-----"

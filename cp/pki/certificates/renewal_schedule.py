@@ -107,6 +107,12 @@ class RenewalSchedule:
                 entry.waits = False
                 self._queue.add(entry)
 
+    def renew_all(self) -> None:
+        """Make every certificate due."""
+        for entries in self._entries.values():
+            for entry in entries:
+                self._queue.add(entry)
+
     def due(self, now_s: float, clock_s: float) -> Iterator[tuple[Entry, Signer]]:
         """Take the due entries; call `issued` or `failed` for each afterwards."""
         while self._renewals and self._renewals[0][0] <= now_s:

@@ -22,6 +22,7 @@ from cp.auth.private_keys import RSA_BITS_FAST_MAX, load_private_key
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from raftstore.net.certificate_parts import (
     PrivateKey,
+    backdated,
     certificate_builder,
     common_name,
     host_name,
@@ -35,9 +36,8 @@ KeyType = Literal["ecdsa", "rsa"]
 RSA_BITS = 2048
 # Clocks differ: certificates are valid from slightly before their creation.
 SKEW_S = 10
-# Self-signed certificates are not renewed, and may be copied to machines with wrong clocks.
+# Self-signed certificates are not renewed.
 SELF_SIGNED_S = 3650 * 86_400
-SELF_SIGNED_SKEW_S = 300
 
 # The builtin CAs of Kuma have the serial number 0, and Envoy accepts them (docs/development/dependencies.md).
 warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
@@ -165,7 +165,9 @@ def new_ca(
         ]
     )
     builder = (
-        certificate_builder(subject, subject, key.public_key(), now_s - SKEW_S, now_s + lifetime_s)
+        certificate_builder(
+            subject, subject, key.public_key(), backdated(now_s, lifetime_s, SKEW_S), now_s + lifetime_s
+        )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage("key_cert_sign", "crl_sign"), critical=True)
     )
@@ -190,7 +192,7 @@ def self_signed(
     usage = ExtendedKeyUsageOID.CLIENT_AUTH if is_client else ExtendedKeyUsageOID.SERVER_AUTH
     builder = (
         certificate_builder(
-            subject, subject, key.public_key(), now_s - SELF_SIGNED_SKEW_S, now_s + SELF_SIGNED_S
+            subject, subject, key.public_key(), backdated(now_s, SELF_SIGNED_S, SKEW_S), now_s + SELF_SIGNED_S
         )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage("key_cert_sign", *_TLS_KEY_USAGES[key_type]), critical=True)

@@ -121,8 +121,13 @@ class Clock:
         text = f"the system clock is {abs(offset_s):.0f} s {'ahead of' if offset_s > 0 else 'behind'}"
         if self._has_majority:
             return f"{text} the other replicas, whose time is used for certificates and tokens; synchronise it (NTP)"
+        if self._range is not None and offset_s < 0 and self._range[1] == self._floor:
+            return (
+                f"{text} the newest write in the log, so it was ahead then, or is behind now; certificates and "
+                "tokens are valid at both times; if it is correct now (NTP), there is nothing to do"
+            )
         return (
-            f"{text} another replica, the log, or its own time before a jump, and there is no majority to decide; "
+            f"{text} another replica or its own time before a jump, and there is no majority to decide; "
             "certificates and tokens are valid at both times; "
             "synchronise the clocks (NTP), or restart the replica if its clock is correct"
         )

@@ -66,7 +66,9 @@ def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
         yield f"Calls: {'; '.join(_call(call, now) for call in calls[:CALLS_SHOWN_MAX])}{more}."
     if problem.since:
         change = f", after {_change(problem.change)}" if problem.change else ""
-        yield f"Began {age(problem.since, datetime.fromisoformat(now))} ago{change}."
+        elapsed = age(problem.since, datetime.fromisoformat(now))
+        when = f"at {problem.since}, by a clock that was ahead" if elapsed == "never" else f"{elapsed} ago"
+        yield f"Began {when}{change}."
     yield f"Remedy: {terminated(problem.remedy)}"
     if silence := problem.silence:
         yield f"Silence {silence.id} by {silence.created_by}, until {silence.ends_at}: {silence.comment}"

@@ -42,9 +42,8 @@ def codes(*documents: Json) -> list[str]:
 
 
 def root(name: str, first_day: int, last_day: int) -> bytes:
-    return new_ca(
-        name, time.time() + first_day * DAY_S, (last_day - first_day) * DAY_S, key_type="ecdsa"
-    ).certificate
+    lifetime_s = (last_day - first_day) * DAY_S / 1.1  # a CA is backdated by a tenth of it
+    return new_ca(name, time.time() + last_day * DAY_S - lifetime_s, lifetime_s, key_type="ecdsa").certificate
 
 
 def external(name: str = "bank", **verification: Json) -> Json:
