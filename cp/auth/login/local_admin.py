@@ -9,9 +9,11 @@ Then only this replica accepts them, until it restarts.
 from __future__ import annotations
 
 import base64
+import contextlib
 import hmac
 import logging
 import os
+import stat
 import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -24,6 +26,7 @@ from cp.auth.tokens import USER
 from cp.auth.users import ADMIN
 from mesh.reader import Reader
 from raftmesh_api.transport.local_token import FILE_NAME, PREFIX, new_token
+from raftstore.log.disk import NO_SPACE
 from raftstore.private_files import write_private
 
 log = logging.getLogger(__name__)
@@ -92,6 +95,8 @@ class LocalAdmin:
             self.path = write_token(Path(self._data_dir), self.token)
         except OSError as error:  # a full disk must not lock the administrator out
             log.warning("cannot write the local token to %s: %s", self._data_dir, error.strerror)
+            with contextlib.suppress(OSError):  # the token of the former start would only be refused
+                Path(self._data_dir, FILE_NAME).unlink()
             try:
                 self.path = write_token(Path(tempfile.mkdtemp(prefix="raftmesh-")), self.token)
             except OSError as second:
@@ -220,8 +225,28 @@ def sign_in_secrets(reader: Reader, *, use_secrets: bool) -> list[bytes]:
 def write_token(directory: Path, token: str) -> Path:
     """Write the local administrator token to a private file, and return its absolute path. Raises OSError."""
     path = directory.absolute() / FILE_NAME
-    write_private(path, token.encode(), durable=False)  # the next start writes another
+    try:
+        write_private(path, token.encode(), durable=False)  # the next start writes another
+    except OSError as error:
+        if error.errno not in NO_SPACE or not _overwrite(path, token.encode()):
+            raise
     return path
+
+
+def _overwrite(path: Path, content: bytes) -> bool:
+    """Overwrite the private file of a former start, which needs no free space. Return whether that succeeded."""
+    with (
+        contextlib.suppress(OSError),
+        open(os.open(path, os.O_RDWR | os.O_NOFOLLOW), "wb", buffering=0) as file,
+    ):
+        status = os.fstat(file.fileno())
+        if (status.st_uid, status.st_mode, status.st_size) == (
+            os.geteuid(),
+            stat.S_IFREG | 0o600,
+            len(content),
+        ):
+            return file.write(content) == len(content)
+    return False
 
 
 def is_local(token: str) -> bool:
