@@ -71,6 +71,7 @@ class Signals:
 
     Attributes:
         stopping: Resolves to the drain time in seconds when the runner must stop.
+        rotated: Is set by the signals with which logrotate has log files reopened.
     """
 
     def __init__(self, options: Options) -> None:
@@ -83,11 +84,18 @@ class Signals:
         loop.add_signal_handler(signal.SIGTERM, self._stop, options.drain_time_s)
         loop.add_signal_handler(signal.SIGINT, self._stop, at_terminal_s)
         loop.add_signal_handler(signal.SIGUSR2, self.draining.set)
+        self.rotated = asyncio.Event()
+        for number in (signal.SIGHUP, signal.SIGUSR1):
+            loop.add_signal_handler(number, self._rotate, number)
 
     def stop_at_once(self) -> None:
         """Stop without a drain, unless it stops already."""
         if not self.stopping.done():
             self.stopping.set_result(0.0)
+
+    def _rotate(self, number: signal.Signals) -> None:
+        log.info("%s: reopening the log files", number.name)  # a line reopens the runner's own
+        self.rotated.set()
 
     def _stop(self, drain_s: float) -> None:
         if self.stopping.done():
@@ -101,6 +109,7 @@ async def run(options: Options) -> None:
 
     SIGTERM, from a supervisor, drains first; SIGINT, from a user at a terminal, only if a drain time was set.
     A second signal ends a drain. SIGUSR2 drains what comes in, and the proxy goes on; a later signal ends it at once.
+    SIGHUP and SIGUSR1 reopen the log files.
     """
     share_one_arena()  # before requests and gRPC start their threads
     signals = Signals(options)
@@ -139,6 +148,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         log_path = directory / log_file.NAME
         launcher = Launcher(options, directory, stack.enter_context(forward_output(directory)))
         await stack.enter_async_context(launcher)
+        stack.callback(asyncio.ensure_future(_reopen_logs_when_told(launcher, signals)).cancel)
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
@@ -294,6 +304,13 @@ async def _run_envoy(
     finally:
         for task in beside:
             task.cancel()
+
+
+async def _reopen_logs_when_told(launcher: Launcher, signals: Signals) -> None:
+    while await signals.rotated.wait():
+        signals.rotated.clear()
+        for envoy in launcher.envoys():
+            await access_log_files.reopen(envoy.admin)
 
 
 async def _drain_when_told(admin: Admin, signals: Signals, deregister: Deregister) -> None:

@@ -15,6 +15,7 @@ import orjson
 
 from cp.runtime.settings.schema import Log
 from mesh.redaction import without_keys
+from raftstore import log_rotation
 
 _STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 
@@ -74,6 +75,7 @@ def configure(settings: Log, role: str) -> None:
         role: The process's name in log lines, such as worker-0.
     """
     handler = logging.StreamHandler(sys.stderr)
+    log_rotation.follow(handler)
     if settings.format == "json":
         handler.setFormatter(JsonFormatter(role))
     else:

@@ -52,16 +52,31 @@ def _stats(descriptor: Path) -> Iterator[os.stat_result]:
 
 
 async def bound(pid: int, admin: Admin, limit_bytes: int, every_s: float = CHECK_S) -> None:
-    """Move each file that exceeds the limit to PATH.1, in place of the one before, until cancelled."""
+    """Move each file that exceeds the limit to PATH.1, and follow those that others have moved, until cancelled.
+
+    Args:
+        limit_bytes: 0 for no limit.
+    """
     refused: set[Path] = set()
-    while limit_bytes:
-        with contextlib.suppress(FileNotFoundError):  # Envoy has exited
-            moved = [path for path in appended_files(pid) if _moved(path, limit_bytes, refused)]
+    known: set[Path] = set()
+    while True:
+        with contextlib.suppress(FileNotFoundError, PermissionError):  # Envoy has exited
+            paths = set(appended_files(pid))
+            moved = [path for path in paths if limit_bytes and _moved(path, limit_bytes, refused)]
             if moved:
                 log.info("access log: started a new file: %s", ", ".join(map(str, moved)))
-                with contextlib.suppress(Failed):
-                    await admin.request("POST", "/reopen_logs")
+            # A file that was renamed or deleted appears under a new name. To reopen any other does no harm.
+            if not (moved or paths - known) or await reopen(admin):
+                known = paths
         await asyncio.sleep(every_s)
+
+
+async def reopen(admin: Admin) -> bool:
+    """Have Envoy open all its log files again, by their configured paths. Return whether it has responded."""
+    with contextlib.suppress(Failed):
+        await admin.request("POST", "/reopen_logs")
+        return True
+    return False
 
 
 def _moved(path: Path, limit_bytes: int, refused: set[Path]) -> bool:

@@ -6,11 +6,13 @@ import logging
 import os
 import sys
 from dataclasses import dataclass
+from typing import Any
 
 import click
 
 from dp.errors import BadInput
 from raftmesh.cli.parameters import FILE, flag
+from raftstore import log_rotation
 
 _LEVELS = {"off": logging.CRITICAL + 1, "info": logging.INFO, "debug": logging.DEBUG}
 _SIZE_MB, _FILES = 100, 1_000
@@ -47,6 +49,7 @@ class LogFlags:
 
 def start_logging(flags: LogFlags) -> None:
     """Configure the log of this process. Raises BadInput."""
+    click.get_current_context().with_resource(log_rotation.ignoring_signals())
     level = _LEVELS[flags.log_level]
     # Libraries never log at the debug level: those for HTTP/2 would print headers, and with them the token.
     logging.basicConfig(
@@ -65,14 +68,15 @@ def _handler(flags: LogFlags) -> logging.Handler:
     if flags.log_max_size < 0 or flags.log_max_retained_files < 0:
         raise BadInput("--log-max-size and --log-max-retained-files: must not be negative")
     if not flags.log_output_path:
-        handler: logging.Handler = logging.StreamHandler(sys.stderr)
+        handler: logging.StreamHandler[Any] = logging.StreamHandler(sys.stderr)
     else:
         handler = _file_handler(flags)
+    log_rotation.follow(handler)
     handler.setLevel(_LEVELS[flags.log_level])
     return handler
 
 
-def _file_handler(flags: LogFlags) -> logging.Handler:
+def _file_handler(flags: LogFlags) -> logging.StreamHandler[Any]:
     from logging.handlers import RotatingFileHandler  # it imports much, and few runners need it
 
     path = os.path.abspath(flags.log_output_path)
