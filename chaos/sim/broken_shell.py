@@ -8,6 +8,7 @@ from functools import partial
 from chaos.sim.world.replica import Build, ObservedCore, SmallChunks
 from raftstore.consensus.filters.messages import Message
 from raftstore.consensus.leader_steps import POLL_S, LeaderSteps
+from raftstore.errors import DiskFull
 from raftstore.log.group_commit import GroupCommit
 from raftstore.membership.addresses import Addresses
 from raftstore.membership.positions import Positions
@@ -37,8 +38,8 @@ class _TimerNotSetAgain(ObservedCore):
 class _FullDiskNotRetried(GroupCommit):
     """A write that failed because the disk was full is not retried."""
 
-    def _wait_for_space(self, reason: str) -> None:
-        self.full = reason
+    def _wait_for_space(self, error: DiskFull) -> None:
+        self.full = str(error)
 
 
 class _WrongOffset(SmallChunks):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from chaos.waiting import eventually
-from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh.demo.launcher import THIS_BUILD, replica_command
 from tests.support.cp.worker import Api
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
@@ -68,6 +68,8 @@ async def test_a_start_after_a_killed_restore_names_it_and_the_remedy(tmp_path: 
     )
     environ = {f"RAFTMESH_{name}_PORT": "0" for name in ports}
     async with asyncio.timeout(60):
-        status, errors = await ended("cp", "run", RAFTMESH_RAFT_DATA_DIR=str(data_dir), **environ)
+        status, errors = await ended(
+            *replica_command(program=()), RAFTMESH_RAFT_DATA_DIR=str(data_dir), **environ
+        )
     assert status == os.EX_CONFIG
     assert "a restore was interrupted; delete the data directory, and repeat `raftmesh restore`" in errors

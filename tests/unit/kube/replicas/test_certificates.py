@@ -59,9 +59,9 @@ def test_a_running_server_presents_the_renewed_certificate(
     ca, key, _ = certificates.new_cluster_ca()
     server = serve(tmp_path, ca, key)
     first = presented(server, ca)
-    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(59))
+    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(56))
     assert presented(server, ca) == first
-    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(61))
+    replica_certificate.renew_own(tmp_path, "cp-0", [HOST], after(58))
     second = presented(server, ca)
     assert second != first
 
