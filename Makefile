@@ -287,6 +287,7 @@ format: setup ## format the code, and fix lint errors where ruff can
 	$(BIN)/ruff check --fix .
 
 BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) $(if $(SERVICES),RAFTMESH_BENCH_SERVICES=$(SERVICES)) \
+	$(if $(CHANGES),RAFTMESH_BENCH_CHANGES=$(CHANGES)) \
 	$(if $(filter command line,$(origin MINUTES)),RAFTMESH_BENCH_MINUTES=$(MINUTES)) $(BIN)/python -m bench $(ARGS)
 
 .PHONY: reference
@@ -303,12 +304,12 @@ docs: $(VENV)-docs/.ready ## build the documentation site in build/site, failing
 	NO_MKDOCS_2_WARNING=1 $(VENV)-docs/bin/mkdocs $(if $(filter serve,$(ARGS)),serve,build --strict)
 
 .PHONY: bench
-bench: setup opa ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [SERVICES=100,1000] [MINUTES=n]; results are also saved in bench/results/
+bench: setup opa ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [SERVICES=100,1000] [CHANGES=n] [MINUTES=n]; results are also saved in bench/results/
 	$(if $(filter kubernetes,$(NAME)),@$(ON_KUBERNETES)) $(BENCH) $(NAME)
 
 # The former build runs with the dependencies of this one.
 .PHONY: bench-compare
-bench-compare: needs-git setup ## print ratios to a former build: BASE=commit [NAME=peers|operator|large|start|writes|failover|cluster|data_path|host] [PROXIES=300]
+bench-compare: needs-git setup ## print ratios to a former build: BASE=commit [NAME=peers|operator|large|start|writes|failover|cluster|history|data_path|host] [PROXIES=300]
 	@git rev-parse --quiet --verify '$(BASE)^{commit}' >/dev/null || \
 	    { echo "BASE: '$(BASE)' is not a commit; use for example BASE=main"; exit 2; }
 	@base=$$(mktemp -d); trap 'rm -rf $$base' EXIT; git archive '$(BASE)' | tar -x -C $$base && \

@@ -37,7 +37,7 @@ def main() -> int:
         type=Path,
         metavar="DIR",
         help="another checkout to compare with: for peers, operator, storm, large, start, runner, host, "
-        "data_path, compose, or for etcd",
+        "history, data_path, compose, or for etcd",
     )
     given = parser.parse_args()
     if given.list:

@@ -1,1 +1,1 @@
-"""Measure the reads, writes, lists and watches of one worker's HTTP API."""
+"""Measure the reads, writes, lists and watches of the HTTP API, and the cost of its history."""

@@ -1,1 +1,1 @@
-"""The HTTP API benchmark."""
+"""The benchmarks of the HTTP API and of the history."""
