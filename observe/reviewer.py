@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from cp.api.context import Context
-from cp.runtime.view.history import Entry
 from cp.write.impact import Impact
 from cp.write.operations import Result
 from cp.write.plan import Plan
@@ -15,6 +14,7 @@ from mesh.view import View
 from observe.diagnosis import consequences
 from observe.guards.preparation import guard_write
 from observe.guards.rescues import reverted_rescues
+from raftstore.types import Commit
 
 
 class TrafficReviewer(Reviewer):
@@ -49,6 +49,6 @@ class TrafficReviewer(Reviewer):
         return await guard_write(self._context, write, guard)
 
     def reverted_rescues(
-        self, entries: Iterable[Entry], then: View, keys: Collection[ResourceKey]
+        self, commits: Iterable[tuple[View, Commit, View]], then: View, keys: Collection[ResourceKey]
     ) -> Iterator[str]:
-        return reverted_rescues(entries, then, keys)
+        return reverted_rescues(commits, then, keys)

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from raftmesh_api.confirmations import HeldChange
     from raftmesh_api.endpoint import Document
     from raftmesh_api.guards import Guard
-    from raftmesh_api.history import Commit, Event, Snapshot
+    from raftmesh_api.history import Beginning, Commit, Event, Snapshot
     from raftmesh_api.problems import Diagnosis, Diagnostic
     from raftmesh_api.rollouts import NewCA, RolloutStatus, StartRollout
     from raftmesh_api.traffic import Traffic
@@ -63,6 +63,7 @@ else:
 
 __all__ = [
     "ApiError",
+    "Beginning",
     "Client",
     "Commit",
     "Compacted",

@@ -24,6 +24,8 @@ class Event(Model, frozen=True):
         via: The replica that received the write.
         resource: The new document, with key material hidden; None after a deletion, or without the right to read it.
         changes: The changed fields; only in the history.
+        copied_by: For a zone's copy of a change that `actor` made on Global, the link that wrote it; otherwise "".
+        keys_withheld: Whether the history no longer has the former version's keys, so `changes` may lack them.
     """
 
     index: int
@@ -40,6 +42,8 @@ class Event(Model, frozen=True):
     term: int = 0
     resource: Document | None = None
     changes: tuple[FieldChange, ...] = ()
+    copied_by: str = ""
+    keys_withheld: bool = False
 
 
 class Snapshot(Model, frozen=True):
@@ -56,18 +60,39 @@ class Commit(Model, frozen=True):
     events: tuple[Event, ...]
 
 
+class Beginning(Model, frozen=True):
+    """The point after which the history has every change by a user.
+
+    Attributes:
+        index: 0 if it has all changes since the cluster was created. `time` is then that of the oldest one.
+        time: RFC 3339, in UTC; None if it is not known.
+    """
+
+    index: int
+    time: str | None
+
+    def __str__(self) -> str:
+        point = f"after index {self.index}" if self.index else "with the creation of the cluster"
+        return f"{point} ({self.time})" if self.time else point
+
+
 class HistoryPage(Model, frozen=True):
     """Events, newest first. A page never splits a commit.
 
     Attributes:
+        total: The number of events on all pages; None with `total=false`.
         next: The URL of the next page; None on the last one.
-        oldest_index: The log index before which changes were compacted.
+        oldest_index: The oldest index for `at` and for watches. Up to it, only the changes by users are kept.
+        since_index: The log index that `since` stands for; 0 without it.
+        beginning: Where the history begins, if the request reaches back that far.
     """
 
-    total: int
+    total: int | None
     items: list[Event]
     next: str | None
     oldest_index: int
+    since_index: int = 0
+    beginning: Beginning | None = None
 
 
 class GuardSummary(Model, frozen=True):
@@ -84,7 +109,12 @@ class GuardSummary(Model, frozen=True):
 
 
 class CommitSummary(Model, frozen=True):
-    """One transaction, without status updates (insights). `results` may be truncated; `total` is its full length."""
+    """One transaction, without status updates (insights). `results` may be truncated; `total` is its full length.
+
+    Attributes:
+        copied_by: For a zone's copy of a change that `actor` made on Global, the link that wrote it; otherwise "".
+        keys_withheld: Whether an undo would need keys that the history no longer has.
+    """
 
     index: int
     time: str
@@ -95,17 +125,27 @@ class CommitSummary(Model, frozen=True):
     total: int
     undoable: bool
     guard: GuardSummary | None = None
+    copied_by: str = ""
+    keys_withheld: bool = False
 
 
 class CommitPage(Model, frozen=True):
-    """Transactions, newest first. `older` is the `at` parameter of the next page; None on the last one."""
+    """Transactions, newest first.
+
+    Attributes:
+        older: The `at` parameter of the next page; None on the last one.
+        oldest_index: The oldest index at which resources can be read. Up to it, only the changes by users are kept.
+        beginning: Where the history begins, on the last page of a request that reaches back that far.
+    """
 
     items: list[CommitSummary]
     older: int | None
+    oldest_index: int = 0
+    beginning: Beginning | None = None
 
 
 class HistorySummary(Model, frozen=True):
-    """The range of the retained history. `changes` is a histogram of users' commits over that range."""
+    """The range of indexes that `at` can read. `changes` is a histogram of users' commits over that range."""
 
     first_index: int
     last_index: int
@@ -115,10 +155,19 @@ class HistorySummary(Model, frozen=True):
 
 
 class HistoryDiff(Model, frozen=True):
-    """The resources that differ between two moments. `results` may be truncated; `total` is its full length."""
+    """The resources that differ between two moments. `results` may be truncated; `total` is its full length.
+
+    Attributes:
+        exists: Whether the resource that `type`, `mesh` and `name` select exists at either moment; otherwise None.
+        keys_withheld: Whether a listed resource had keys that the history no longer has, and so cannot compare.
+        beginning: Where the history begins, if a moment is before that. The beginning is then compared instead.
+    """
 
     results: tuple[Result, ...]
     total: int
+    exists: bool | None = None
+    keys_withheld: bool = False
+    beginning: Beginning | None = None
 
 
 class RollbackProposal(Model, frozen=True, omit_defaults=True):

@@ -33,8 +33,9 @@ PROXIES = 4
 REPEATS = 3
 # Shares of the changes that are written in addition: with several workers, whose windows of recent commits fill only
 # in part at a start, and with proxies.
-WORKERS_SHARE, PROXIES_SHARE = 0.15, 0.04
+WORKERS_SHARE, PROXIES_SHARE = 0.1, 0.02
 FIRST_REASON = "first-version"
+_ADDED = "memory of the history"
 _ROUTES = "/meshes/default/meshhttproutes"
 _READS = {
     "page of one policy": "/history?type=MeshHTTPRoute&mesh=default&name=policy-7&include=changes",
@@ -97,11 +98,13 @@ def run(report: Report) -> None:
             with build.replica(WORKERS) as plane:
                 build.write(plane, int(changes * WORKERS_SHARE))
                 added_mb = _memory_at_rest_mb(plane) - without_mb
-                build.samples[f"memory of the history, {WORKERS} workers", "MB"].append(added_mb)
+                build.samples[f"{_ADDED}, {WORKERS} workers", "MB"].append(added_mb)
     ours, *others = (build.samples for build in builds)
     for (name, unit), values in ours.items():
         base = statistics.median(others[0][name, unit]) if others and (name, unit) in others[0] else None
-        report.figure(name, statistics.median(values), unit, base, report.other)
+        figure = report.figure(name, statistics.median(values), unit, base, report.other)
+        if base is not None and name.startswith(_ADDED):
+            report.figure(f"{name}, minus {report.other}", figure.value - base, unit)
 
 
 def _memory_without_history(build: Build) -> float:
@@ -123,7 +126,7 @@ def _one_worker(builds: Sequence[Build], changes: int) -> None:
         for build, plane in planes.items():
             memory_mb, cpu_s = before[build]
             added_mb = _memory_at_rest_mb(plane) - memory_mb
-            build.samples["memory of the history, 1 worker", "MB"].append(added_mb)
+            build.samples[f"{_ADDED}, 1 worker", "MB"].append(added_mb)
             build.samples["a write, CPU", "ms"].append((plane.cpu_s() - cpu_s) * 1e3 / changes)
         for build, plane in planes.items():
             _reads(build, plane)

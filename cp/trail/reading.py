@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
-from functools import cache
 from itertools import batched
 from typing import NamedTuple
 
@@ -42,8 +41,9 @@ class Filter:
         after, until: The range of log indexes, which excludes the first and includes the second.
         after_ms, until_ms: The same for Unix milliseconds.
         mesh: Selects the Mesh itself, too.
-        keys: Called once for each distinct key that the other fields select.
+        keys: Called for each key that the other fields select. Its result may change during a read.
         text: A part of "KIND NAME ACTOR CAUSE", in lower case.
+        is_whole: Whether a revision with a matching change comes with its other changes, too.
     """
 
     after: int = 0
@@ -56,6 +56,16 @@ class Filter:
     actor: str = ""
     keys: Callable[[Key], bool] | None = None
     text: str = ""
+    is_whole: bool = False
+
+    def has_key(self, key: Key) -> bool:
+        """Return whether the fields that concern keys select this one."""
+        return (
+            (not self.name or self.name == key.name)
+            and (not self.kind or self.kind == key.kind)
+            and (not self.mesh or self.mesh == (key.name if key.kind == "Mesh" else key.mesh))
+            and (self.keys is None or self.keys(key))
+        )
 
 
 class Segment(NamedTuple):
@@ -83,7 +93,7 @@ class _Matcher:
             INDEX_MAX if wanted.until_ms is None else wanted.until_ms,
         )
         self._has_keys = bool(wanted.kind or wanted.mesh or wanted.name or wanted.keys)
-        self._is_wanted = cache(self._selects)
+        self._is_wanted = wanted.has_key
         self.needles = [pack(text) for text in (wanted.name, wanted.actor, wanted.mesh, wanted.kind) if text]
 
     def overlaps(self, first: str, last: str, first_ms: int = 0, last_ms: int = INDEX_MAX) -> bool:
@@ -120,18 +130,9 @@ class _Matcher:
         return changes
 
     def narrowed(self, part: Revision) -> Revision:
-        """Return a part with only its matching changes."""
-        changes = self.changes(part)
+        """Return a part with only the changes that were asked for."""
+        changes = part.changes if self._wanted.is_whole else self.changes(part)
         return part if len(changes) == len(part.changes) else structs.replace(part, changes=tuple(changes))
-
-    def _selects(self, key: Key) -> bool:
-        wanted = self._wanted
-        return (
-            wanted.kind in ("", key.kind)
-            and wanted.name in ("", key.name)
-            and wanted.mesh in ("", key.name if key.kind == "Mesh" else key.mesh)
-            and (wanted.keys is None or wanted.keys(key))
-        )
 
 
 class Trail:

@@ -18,7 +18,6 @@ from cp.auth.requester import Requester
 from cp.http_errors import Problem
 from cp.limits import ENDED_CALLS_MAX
 from cp.runtime.settings.schema import Config
-from cp.runtime.view.history import Entry
 from cp.runtime.view.live import LiveView
 from cp.write.analysis import add_warnings, context_of_plan, with_warnings
 from cp.write.impact import Impact, Impacts, effective_changes
@@ -31,6 +30,7 @@ from mesh.resource import ResourceKey
 from mesh.view import View
 from raftmesh_api.guards import Guard
 from raftmesh_api.transactions import Drain
+from raftstore.types import Commit
 
 Json = dict[str, Any]
 Sees = Callable[[str], bool]
@@ -186,12 +186,12 @@ class Reviewer:
         raise Problem(409, GUARD_TITLE, f"{_NO_EXTENSION}, so {remedy}")
 
     def reverted_rescues(
-        self, entries: Iterable[Entry], then: View, keys: Collection[ResourceKey]
+        self, commits: Iterable[tuple[View, Commit, View]], then: View, keys: Collection[ResourceKey]
     ) -> Iterator[str]:
         """Yield the ids of the guards whose undo is lost if these resources return to their state in `then`.
 
         Args:
-            entries: The history after `then`.
+            commits: The commits after `then`, each between the views before and after it.
         """
         yield from ()
 

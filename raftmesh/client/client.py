@@ -32,7 +32,7 @@ from raftmesh_api.guards import (
     StartedCanary,
 )
 from raftmesh_api.headers import REASON_HEADER
-from raftmesh_api.history import GET_HISTORY, Commit, Event, Snapshot
+from raftmesh_api.history import GET_HISTORY, Beginning, Commit, Event, Snapshot
 from raftmesh_api.problems import (
     CREATE_SILENCE,
     EXPIRE_SILENCE,
@@ -334,11 +334,26 @@ class Client(RolloutMethods):
         return self.request(CONFIRM, confirmation, headers=reason_headers(reason))
 
     def history(
-        self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""
+        self,
+        kind: str = "",
+        name: str = "",
+        *,
+        mesh: str = "",
+        since: Moment = "",
+        until: Moment = "",
+        actor: str = "",
     ) -> Iterator[Event]:
-        """Yield the changes after `since` that match all given filters, newest first, as far as they are retained."""
-        params = self._history_filters(kind, name, mesh) | _query(since=since, actor=actor, include="changes")
-        return (event for event, _ in history_pages(self, params))
+        """Yield the changes after `since` and up to `until` that match all given filters, newest first.
+
+        Changes by users go back to `history_beginning`. Of the control plane and of proxies, only recent ones are kept.
+        """
+        given = _query(since=since, until=until, actor=actor, include="changes")
+        return (event for event, _ in history_pages(self, self._history_filters(kind, name, mesh) | given))
+
+    def history_beginning(self) -> Beginning:
+        """Return the point after which the history has every change by a user."""
+        page = self.request(GET_HISTORY, params={"until": "0"})
+        return page.beginning or Beginning(page.oldest_index, None)
 
     def watch(
         self, kind: str = "", name: str = "", *, mesh: str | None = "default", since: Moment = ""
@@ -385,7 +400,7 @@ class Client(RolloutMethods):
 
 def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[tuple[Event, Document]]:
     """Yield the events of the history with their JSON, newest first. A page is requested when it is needed."""
-    query = dict(params)
+    query = {**params, "total": "false"}
     while True:
         page, document = session.read(GET_HISTORY, params=query)
         yield from zip(page.items, document["items"], strict=True)

@@ -12,7 +12,7 @@ from itertools import chain, count
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 
-from cp.api.encoding.events import resource_of
+from cp.api.encoding.events import Versions, resource_of
 from cp.auth.private_keys import load_private_key
 from cp.auth.requester import Requester
 from cp.auth.roles import Edit
@@ -66,8 +66,8 @@ class Redaction:
         holding = (version for version in versions if version and may_hold(version.kind, Hide.CREDENTIALS))
         return Hide.KEYS if self.hides_nothing or all(map(self._may_change, holding)) else Hide.ALL
 
-    def of_event(self, event: Event, before: View | None) -> Hide:
-        """Return what is redacted from an event of the log, and from its comparison with the view `before`."""
+    def of_event(self, event: Event, before: Versions | None) -> Hide:
+        """Return what is redacted from an event of the log, and from its comparison with the versions `before`."""
         kind = event.key.kind
         if kind not in KINDS or not may_hold(kind, Hide.CREDENTIALS) or self.hides_nothing:
             return Hide.KEYS

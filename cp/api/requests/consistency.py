@@ -54,20 +54,26 @@ def require_current(context: Context) -> None:
 async def view_for(request: web.Request, context: Context) -> View:
     """Return the view for this read; records its index for the response header. Raises Problem."""
     live = synced_view(context)
-    wanted = min_index(request)
+    at = moment(request.query["at"], live) if "at" in request.query else None
+    view = await current_view(request, context, at or 0)
+    if at is not None:
+        request[INDEX], view = live.at(at)
+    return view
+
+
+async def current_view(request: web.Request, context: Context, wanted: int = 0) -> View:
+    """Return the newest view, once it is as current as the request demands, and has the index `wanted`.
+
+    Raises Problem.
+    """
+    live = synced_view(context)
+    wanted = max(wanted, min_index(request))
     consistency = request.query.get("consistency", "local")
     if consistency == "linearizable":
         wanted = max(wanted, await context.store.read_index(timeout_s=INDEX_WAIT_S))
     elif consistency != "local":
         raise bad_parameter("consistency", f"{consistency!r} is not allowed; allowed: local, linearizable")
-    at = moment(request.query["at"], live) if "at" in request.query else None
-    if at is not None:
-        wanted = max(wanted, at)  # a replica that is behind must wait, or it would return another state
-    if live.index < wanted:
-        await _reach(live, wanted)
-    if at is not None:
-        request[INDEX], view = live.at(at)
-        return view
+    await _reach(live, wanted)
     request[INDEX] = live.index
     return live.view
 
@@ -97,8 +103,24 @@ def moment(text: str, live: LiveView, name: str = "at") -> int:
     Raises:
         Problem: The text is invalid or in the future (400), or the time was compacted (410).
     """
-    if text.isascii() and text.isdecimal():
+    if is_index(text):
         return read_number(name, text)
+    index = live.history.index_at(read_time_ms(text, name))
+    if index is None:
+        oldest = live.history.oldest_time_ms
+        available = f"the oldest available time is {rfc3339(oldest)}" if oldest else "no history is available"
+        detail = f"{name}: {text[:40]} was compacted; {available}"
+        raise Problem(410, "Compacted", detail, extra={"firstIndex": live.history.base_index})
+    return index
+
+
+def is_index(text: str) -> bool:
+    """Return whether a moment is given as a log index, and not as a time."""
+    return text.isascii() and text.isdecimal()
+
+
+def read_time_ms(text: str, name: str) -> int:
+    """Return an RFC 3339 time in Unix milliseconds. Raises Problem if it is invalid or in the future."""
     try:
         # "+" of a time zone is a space in a query that was not escaped
         when = datetime.fromisoformat(text.replace(" ", "+"))
@@ -110,13 +132,7 @@ def moment(text: str, live: LiveView, name: str = "at") -> int:
     time_ms = int(when.astimezone(UTC).timestamp() * 1000)
     if time_ms > (time.time() + AT_AHEAD_S_MAX) * 1000:
         raise bad_parameter(name, f"{text[:40]} is in the future")
-    index = live.history.index_at(time_ms)
-    if index is None:
-        oldest = live.history.oldest_time_ms
-        available = f"the oldest available time is {rfc3339(oldest)}" if oldest else "no history is available"
-        detail = f"{name}: {text[:40]} was compacted; {available}"
-        raise Problem(410, "Compacted", detail, extra={"firstIndex": live.history.base_index})
-    return index
+    return time_ms
 
 
 def min_index(request: web.Request) -> int:

@@ -32,6 +32,7 @@ from mesh.view import View
 from raftstore.types import Commit, Event, Op
 
 WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
+WRITABLE_KINDS = frozenset(kind.name for kind in KINDS.values() if kind.path and not kind.read_only)
 _ONLY_BY_KIND = (*TYPE_OF_KIND, *CREDENTIAL_KINDS)
 
 
@@ -154,8 +155,7 @@ def _writes(then: View, now: View, keys: list[ResourceKey]) -> list[ResourceKey]
         is_mesh = key.kind == "Mesh"
         return (0 if is_mesh else 1) if then.get(*key) else (3 if is_mesh else 2)
 
-    kinds = {kind.name for kind in KINDS.values() if kind.path and not kind.read_only}
-    writable = (key for key in dict.fromkeys(keys) if key.kind in kinds)
+    writable = (key for key in dict.fromkeys(keys) if key.kind in WRITABLE_KINDS)
     return sorted((key for key in writable if differs(_earlier(then, now, key), now.get(*key))), key=rank)
 
 

@@ -9,13 +9,26 @@ The client plans and sends the operations with `POST /transactions`; each is con
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.encoding.events import resource_of
 from cp.api.requests.auth import requester_of
-from cp.api.requests.consistency import moment, read_number, view_at, view_for
+from cp.api.requests.consistency import read_number, view_for
 from cp.api.requests.redaction import hidden_from
+from cp.api.resources.past import (
+    PastState,
+    beginning_of,
+    index_of,
+    lasting_commits,
+    state_at,
+    state_before,
+    too_old,
+    views_around,
+)
 from cp.api.resources.restoration import (
     WAY_BACK,
     Selection,
@@ -31,6 +44,7 @@ from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
+from cp.trail.reading import Filter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from cp.write.review import Reviewer
@@ -38,19 +52,28 @@ from mesh.admission.mistakes import may_have_mistakes
 from mesh.documents.codec import to_document
 from mesh.documents.label_selectors import EVERYTHING, parse_selector
 from mesh.documents.ownership import is_from_kubernetes, where_to_change
+from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftmesh_api.history import PLAN_ROLLBACK, RollbackProposal
+from raftmesh_api.history import GUARD_ACTOR, PLAN_ROLLBACK, RollbackProposal
 from raftmesh_api.transactions import Delete, Operation, Put
 from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
-from raftstore.types import Commit
+from raftstore.types import Commit, Event, Key, Op
 
 TITLE = "Could not roll back"
 _SELECTING = ("to", "type", "name", "mesh", "labels")
 _OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
+
+
+class Found(NamedTuple):
+    """The state to restore, the keys to write, and warnings."""
+
+    then: PastState
+    keys: list[ResourceKey]
+    warnings: list[str]
 
 
 @route(
@@ -71,14 +94,16 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
     now = await view_for(request, context)
     requester = requester_of(request, context)
     if "undo" in request.query:
-        then, keys, warnings = _undo(context, requester, now, _index_to_undo(request))
+        state, keys, warnings = await _undo(context, requester, now, _index_to_undo(request))
     else:
         to, selection = request.query.get("to", ""), _selection(request)
-        then, keys, warnings = await _restore(context, requester, now, to=to, selection=selection)
+        state, keys, warnings = await _restore(context, requester, now, to=to, selection=selection)
+    then = state.view
     keys = _without_copies(context, (now, then), keys, warnings)
     if len(keys) > TRANSACTION_DOCUMENTS_MAX:
         reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
         raise Problem(400, TITLE, f"{reason}; select fewer")
+    _expect_kept(requester, state.withheld.intersection(keys))
     hidden = hidden_from(request, context)
     operations = []
     for key in keys:
@@ -86,13 +111,43 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
         old = then.get(*key)
         shown = old and redact_resource(old, hidden(old))
         operations.append(_operation(key, shown, now.get(*key)))
-    later = context.live.history.between(then.index, now.index)
+    later = await _commits_of_guards(context, then.index, now) if keys else []
     reviewer = context.services.get(Reviewer)
     rescuers = await asyncio.to_thread(list, reviewer.reverted_rescues(later, then, set(keys)))
     warnings += [f"this brings back a change that guard {guard_id} has reverted" for guard_id in rescuers]
     opening = opening_access(now, then, keys)
     warnings += [f"reverting {name} may open access that is closed now" for name in opening]
     return Reply(RollbackProposal(operations, warnings, tuple(opening), tuple(rescuers)), with_keys=True)
+
+
+def _expect_kept(requester: Requester, withheld: Iterable[ResourceKey]) -> None:
+    """Raise Problem if any of these resources, whose earlier version is incomplete, is in the user's meshes."""
+    lacking = sorted(filter(requester.in_scope, withheld))
+    for key in lacking:
+        requester.allowed(KINDS[key.kind], key)
+    if lacking:
+        first = lacking[0]
+        names = f'{first.kind} "{first.name}"' + (f' in mesh "{first.mesh}"' if first.mesh else "")
+        names += f", and of {len(lacking) - 1} more" if lacking[1:] else ""
+        reason = f"the history no longer has the keys or secret data of {names}; nothing was changed"
+        remedy = "Apply these from your own copy or a backup, and roll back the other resources by their kind"
+        raise Problem(409, TITLE, f"{reason}. {remedy}")
+
+
+async def _commits_of_guards(context: Context, after: int, now: View) -> list[tuple[View, Commit, View]]:
+    """Return at least the guards' commits after an index, each between the views before and after it."""
+    history = context.live.history
+    base = history.at(history.base_index)
+    recent = [
+        (before, entry.commit, entry.view)
+        for before, entry in history.oldest_first(max(after, base.index))
+        if entry.commit.index <= now.index
+    ]
+    older = []
+    async for past in lasting_commits(context, Filter(after=after, until=base.index, actor=GUARD_ACTOR)):
+        before, written = views_around(base, past)
+        older.append((before, past.commit, written))
+    return older + recent
 
 
 def _without_copies(
@@ -111,46 +166,68 @@ def _without_copies(
     return [key for key in keys if key not in copies]
 
 
-Found = tuple[View, list[ResourceKey], list[str]]
-"""The view to restore from, the keys to write, and warnings."""
-
-
 def _index_to_undo(request: web.Request) -> int:
     if any(name in request.query for name in _SELECTING):
         raise bad_parameter("undo", f"cannot be combined with {', '.join(_SELECTING)}")
     return read_number("undo", request.query["undo"])
 
 
-def _undo(context: Context, requester: Requester, now: View, index: int) -> Found:
-    history = context.live.history
-    entries = history.between(index - 1, min(index, now.index))
-    events = [event for entry in entries for event in entry.commit.events if requester.in_scope(event.key)]
-    if not events:
-        raise Problem(404, TITLE, f"the history has no commit with index {index}")
-    if reason := why_not_undoable(entries[0].commit):
+async def _undo(context: Context, requester: Requester, now: View, index: int) -> Found:
+    whole, state = await state_before(context, now, index)
+    commit = Commit(index, tuple(event for event in whole.events if requester.in_scope(event.key)))
+    if not commit.events:
+        reason = f"the history has no commit with index {index}"
+        if (beginning := await beginning_of(context)).index >= index > 0:
+            reason += f"; it begins {beginning}"
+        raise Problem(404, TITLE, reason)
+    if reason := why_not_undoable(whole):
         raise Problem(409, TITLE, f"commit {index} {reason}")
-    then = history.at(index - 1)
-    commit = Commit(index, tuple(events))
-    keys = to_undo(then, now, commit)
-    later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
+    keys = to_undo(state.view, now, commit)
+    if state.reverted_from:
+        registered = await _registered_by_proxies(context, commit.events)
+        keys = [key for key in keys if now.get(*key) or key not in registered]
+    _expect_kept(requester, state.unknown)
+    written = {event.key: event for event in commit.events}
+    later = [key for key in keys if _was_changed_since(written[Key(*key)], now)]
     warnings = [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later]
     if len(together := by_users(commit)) > 1:
         actors = ", ".join(sorted({transaction.events[0].actor for transaction in together}))
         warnings.append(f"{len(together)} transactions (by {actors}) share index {index}; all are undone")
-    return then, keys, warnings
+    return Found(state, keys, warnings)
+
+
+def _was_changed_since(event: Event, now: View) -> bool:
+    present = now.get(*event.key)
+    # The version decides first, because an old event lacks the keys of its resource.
+    return not (present and present.version == event.index) and differs(resource_of(event), present)
+
+
+async def _registered_by_proxies(context: Context, events: Sequence[Event]) -> set[Key]:
+    """Return the deleted proxies whose last version no user wrote. The trail lacks the insights that would say so."""
+    complete_after = (await context.trail.beginning()).log_index
+    deleted = (event for event in events if event.op is Op.DELETE and event.key.kind in TYPE_OF_KIND)
+    versions = {(e.key, e.previous_version) for e in deleted if e.previous_version > complete_after}
+    if versions:
+        keys, indexes = map(set, zip(*versions, strict=True))
+        wanted = Filter(after=min(indexes) - 1, until=max(indexes), keys=keys.__contains__)
+        async for commit, _ in lasting_commits(context, wanted, with_values=False):
+            versions -= {(event.key, event.index) for event in commit.events}
+    return {key for key, _ in versions}
 
 
 async def _restore(
     context: Context, requester: Requester, now: View, *, to: str, selection: Selection
 ) -> Found:
     """Find the selected resources that have changed since `to`, which is a log index or a time."""
-    index = moment(to, context.live, "to")
-    then = await view_at(context, index)
+    index = await index_of(context, to, "to")
+    if index < (beginning := await beginning_of(context)).index:
+        raise too_old("to", to, beginning)
+    state, commits = await _changes_since(context, index, now, selection)
+    then, history = state.view, context.live.history
     is_empty = len(then) == then.count(RECORD_KIND)  # but for internal records
-    if is_empty and not context.live.history.base_index and not context.live.history.between(0, index):
+    if not index or (is_empty and not history.base_index and not history.between(0, index)):
         reason = "the cluster did not exist yet; its oldest changes: `raftmesh history`"
         raise Problem(400, TITLE, f"to {to}: {reason}")  # a rollback would delete everything
-    commits = [entry.commit for entry in context.live.history.between(index, now.index)]
     kind, name = selection.kind, selection.name
     if kind and name:
         requester.allowed(KINDS[kind], ResourceKey(kind, selection.mesh, name))
@@ -161,6 +238,8 @@ async def _restore(
             )
     keys = await asyncio.to_thread(to_restore, then, now, commits, selection)
     keys = [key for key in keys if requester.in_scope(key)]
+    returning = {key.name for key in keys if key.kind == "Mesh" and now.get(*key) is None}
+    _expect_kept(requester, (key for key in state.unknown if selection.has_key(key) or key.mesh in returning))
     for key in keys:
         if (
             (old := then.get(*key))
@@ -176,7 +255,25 @@ async def _restore(
     if meshes:
         meshes &= await asyncio.to_thread(lambda: {mesh for commit in commits for mesh in in_rollout(commit)})
     warning = f"has changed its identities or CAs since, so requests may fail; to go back, {WAY_BACK}"
-    return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
+    return Found(state, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)])
+
+
+async def _changes_since(
+    context: Context, index: int, now: View, selection: Selection
+) -> tuple[PastState, list[Commit]]:
+    """Return the state of a selection at an index, and the later commits that `to_restore` needs."""
+    wanted = Filter(mesh=selection.mesh)
+    if selection.kind == "Mesh":
+        # A deleted Mesh comes back with everything in it.
+        wanted = Filter(mesh=selection.name or selection.mesh)
+    elif selection.kind and selection.kind not in _OF_ROLLOUTS:
+        wanted = Filter(kind=selection.kind, mesh=selection.mesh, name=selection.name)
+    history = context.live.history
+    recent = [entry.commit for entry in history.between(index, now.index)]
+    state = await state_at(context, index, wanted)
+    meshes = Filter(after=index, until=state.reverted_from, kind="Mesh", mesh=wanted.mesh)
+    of_meshes = [past.commit async for past in lasting_commits(context, meshes, with_values=False)]
+    return state, [*state.commits, *of_meshes, *recent]
 
 
 def _selection(request: web.Request) -> Selection:

@@ -29,6 +29,7 @@ from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment, require_current
 from cp.api.requests.redaction import redaction_of, without_quoted_credentials
 from cp.api.requests.scope import in_scope
+from cp.api.resources.past import with_authors
 from cp.http_errors import Problem, bad_parameter
 from cp.limits import WATCH_CHUNK
 from cp.runtime.view.live import LiveView
@@ -162,9 +163,12 @@ async def _messages(context: Context, asked: _Watch, since: int | None) -> Async
             if live.cut_off:
                 return
             sent = item.index
-            if isinstance(item, Commit) and (positions := asked.positions(item)):
+            if not isinstance(item, Commit):
+                continue
+            commit = with_authors(item)
+            if positions := asked.positions(commit):
                 before = live.history.at(item.index - 1) if asked.with_changes else None
-                yield context.messages.of_commit(item, positions, before, asked.redaction.of_event)
+                yield context.messages.of_commit(commit, positions, before, asked.redaction.of_event)
                 bookmark_at = now() + WATCH_BOOKMARK_S
     except Compacted as error:
         yield message("compacted", sent, {"asked": error.asked, "firstIndex": error.first_index})

@@ -7,21 +7,33 @@ commits has no total, so it ends its search when it is full.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Container, Iterable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.encoding.events import event_body
+from cp.api.encoding.events import AuditedEvent, Versions, event_body
 from cp.api.requests.auth import requester_of
-from cp.api.requests.consistency import moment, view_at, view_for
+from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.requests.redaction import redaction_of
 from cp.api.requests.scope import in_scope, is_scoped
-from cp.api.resources.history import filter_of
+from cp.api.resources.history import filter_of, in_range, newest_index
 from cp.api.resources.lists import page_of
+from cp.api.resources.past import (
+    PastCommit,
+    PastState,
+    beginning_after,
+    commits_of,
+    index_of,
+    matches,
+    state_at,
+)
 from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
 from cp.api.routing import Json, JsonReply, route
 from cp.api.schemas import (
@@ -35,9 +47,10 @@ from cp.api.schemas import (
 )
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
-from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
+from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
+from cp.trail.reading import Filter
 from mesh.documents.codec import rfc3339, to_document
 from mesh.documents.field_diff import field_changes
 from mesh.records import GUARD
@@ -55,9 +68,10 @@ from raftmesh_api.history import (
     HistoryDiff,
     HistorySummary,
 )
-from raftstore.types import Commit, Event, Op
+from raftstore.types import Commit, Event, Key, Op
 
 _SHOWN = frozenset(kind.name for kind in KINDS.values() if kind.path and not kind.name.endswith("Insight"))
+_HEAD = ("index", "time", "actor", "reason", "via", "copiedBy")
 _EVENTS = (
     *SELECTION,
     query("actor", TEXT, "only changes by this user"),
@@ -72,6 +86,8 @@ _EVENTS = (
     tag="summaries",
     parameters=[
         query("automatic", FLAG, "false: omit changes made by the control plane and proxies"),
+        query("since", MOMENT, "only changes after this index or time"),
+        query("until", MOMENT, "only changes up to this index or time"),
         *(parameter for parameter in PAGES if parameter["name"] == "size"),
         *_EVENTS,
         *READ,
@@ -82,39 +98,43 @@ async def list_commits(request: web.Request, context: Context) -> JsonReply[Comm
 
     `older` is the `at` of the next page, or null.
     """
-    view, history = await view_for(request, context), context.live.history
-    (_, size), wanted = page_of(request.query), _filter(request)
+    _, size = page_of(request.query)
     with_automatic = flag(request, "automatic", otherwise=True)
-    base, entries = history.at(history.base_index), history.between(0, view.index)
-    items: list[Json] = []
-    scanned = 0
-    while entries:
-        commit = entries.pop().commit
-        listed = [
-            (transaction, events)
-            for transaction in reversed(transactions_of(commit))
-            if (with_automatic or not is_automatic(transaction.events[0]))
-            and (
-                events := [
-                    event for event in transaction.events if event.key.kind in _SHOWN and wanted(event)
-                ]
-            )
-        ]
-        if listed and len(items) >= size:
-            return JsonReply({"items": items, "older": commit.index})
-        for transaction, events in listed:
-            item = _commit(request, context, events, entries[-1].view if entries else base)
-            # Use the live view: an older page's view does not have the automatic rollbacks that newer pages list.
-            item |= _guard(requester_of(request, context), context.live.view, transaction)
-            # The control plane would write again what it wrote.
-            is_by_user = item["actor"] != ACTOR and not item["actor"].startswith(OTHER_CLUSTERS)
-            is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(commit)
-            items.append(item | {"undoable": is_undoable})
-        scanned += len(commit.events) + 100 * len(listed)  # a listed commit costs as much as 100 events
-        if scanned > HISTORY_SLICE:
-            scanned = 0
-            await asyncio.sleep(0)
-    return JsonReply({"items": items, "older": None})
+    # Whether a transaction can be undone also depends on its events that the filter leaves out.
+    wanted = replace(await in_range(request, context, _filter(request)), is_whole=True)
+    page: Json = {"items": [], "older": None, "oldestIndex": context.live.history.base_index}
+    async with aclosing(commits_of(context, wanted)) as commits:
+        async for past in commits:
+            listed = _listed(past.commit, wanted, with_automatic=with_automatic)
+            if listed and len(page["items"]) >= size:
+                return JsonReply(page | {"older": past.commit.index, "beginning": None})
+            for transaction, events in listed:
+                page["items"].append(_item(request, context, past, transaction, events))
+                await asyncio.sleep(0)
+    return JsonReply(page | {"beginning": msgspec.to_builtins(await beginning_after(context, wanted.after))})
+
+
+def _listed(commit: Commit, wanted: Filter, *, with_automatic: bool) -> list[tuple[Commit, list[Event]]]:
+    """Return the transactions of a commit that are listed, newest first, each with its matching events."""
+    listed = []
+    for transaction in reversed(transactions_of(commit)):
+        if with_automatic or not is_automatic(transaction.events[0]):
+            events = [e for e in transaction.events if e.key.kind in _SHOWN and matches(wanted, e)]
+            listed += [(transaction, events)] if events else []
+    return listed
+
+
+def _item(
+    request: web.Request, context: Context, past: PastCommit, transaction: Commit, events: Sequence[Event]
+) -> Json:
+    item = _commit(request, context, events, past.before)
+    # Use the live view: an older page's view does not have the automatic rollbacks that newer pages list.
+    item |= _guard(requester_of(request, context), context.live.view, transaction)
+    # The control plane would write again what it wrote or copied.
+    is_by_user = item["actor"] != ACTOR and not item.get("copiedBy", item["actor"]).startswith(OTHER_CLUSTERS)
+    is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(past.commit)
+    is_withheld = any(isinstance(event, AuditedEvent) and event.is_withheld for event in events)
+    return item | {"undoable": is_undoable} | ({"keysWithheld": True} if is_withheld else {})
 
 
 def _may_belong_to_rescue(item: Json) -> bool:
@@ -134,7 +154,7 @@ def _guard(requester: Requester, view: View, commit: Commit) -> Json:
     return {"guard": {"id": guard_id, "state": guard.state, "message": guard.message}}
 
 
-def _commit(request: web.Request, context: Context, events: Sequence[Event], before: View) -> Json:
+def _commit(request: web.Request, context: Context, events: Sequence[Event], before: Versions) -> Json:
     bodies = []
     for event in events[:COMMIT_EVENTS_MAX]:
         shown = _may_see(request, context, ResourceKey(*event.key))
@@ -146,13 +166,13 @@ def _commit(request: web.Request, context: Context, events: Sequence[Event], bef
         | {"changes": body.get("changes", [])}
         for body in bodies
     ]
-    head = {name: bodies[0][name] for name in ("index", "time", "actor", "reason", "via")}
+    head = {name: bodies[0][name] for name in _HEAD if name in bodies[0]}
     return head | {"results": results, "total": len(events)}
 
 
 @route(GET_HISTORY_SUMMARY, right=Right.READ, scope=Scope.MESH, tag="summaries", parameters=READ)
 async def get_history_summary(request: web.Request, context: Context) -> HistorySummary:
-    """The retained range of the history, and where in it users made changes.
+    """The range of indexes that `at` can read, and where in it users made changes.
 
     `changes` has the number of commits by users for each of the equal parts of the range.
     """
@@ -180,11 +200,16 @@ async def get_history_diff(request: web.Request, context: Context) -> JsonReply[
 
     The result has the resources that differ between the state at `from` and that of the request, with their fields.
     """
-    after = await view_for(request, context)
-    live, wanted = context.live, _filter(request)
-    before = await view_at(context, moment(request.query.get("from", ""), live, "from"))
-    entries = live.history.between(*sorted((before.index, after.index)))
-    keys = await asyncio.to_thread(_differing, entries, wanted, before, after)
+    wanted, at = _filter(request), await newest_index(request, context)
+    start = await index_of(context, request.query.get("from", ""), "from")
+    if beginning := await beginning_after(context, min(start, at)):
+        start, at = max(start, beginning.index), max(at, beginning.index)
+    earlier, later = [await state_at(context, index, wanted) for index in sorted((start, at))]
+    before, after = (earlier.view, later.view) if start <= at else (later.view, earlier.view)
+    changed = await _changed_keys(
+        context, replace(wanted, after=min(start, at), until=max(start, at)), earlier
+    )
+    keys = await asyncio.to_thread(_differing, changed, earlier.withheld, before, after)
     results = []
     for key in keys[:DIFF_RESOURCES_MAX]:
         versions = before.get(*key), after.get(*key)
@@ -194,21 +219,48 @@ async def get_history_diff(request: web.Request, context: Context) -> JsonReply[
         named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
         outcome = _outcome(old is not None, new is not None)
         results.append(named | {"outcome": outcome, "changes": [change.document() for change in changes]})
-    return JsonReply({"results": results, "total": len(keys)})
+    return JsonReply(
+        {
+            "results": results,
+            "total": len(keys),
+            "exists": _exists(wanted, before, after),
+            "keysWithheld": not earlier.withheld.isdisjoint(keys),
+            "beginning": msgspec.to_builtins(beginning),
+        }
+    )
+
+
+async def _changed_keys(context: Context, wanted: Filter, earlier: PastState) -> set[ResourceKey]:
+    """Return at least the keys with a matching event in a range. Insights count only if their kind is asked for."""
+    keys = set()
+    if earlier.commits and not (wanted.actor or wanted.text):
+        # The search for the earlier state has found those of the trail already.
+        keys = {event.key for commit in earlier.commits for event in commit.events}
+        wanted = replace(wanted, after=earlier.reverted_from)
+    async for commit, _ in commits_of(context, wanted, with_values=False):
+        keys.update(event.key for event in commit.events if matches(wanted, event))
+    return {
+        ResourceKey(*key)
+        for key in keys
+        if key.kind in _SHOWN or (key.kind == wanted.kind and key.kind in KINDS)
+    }
+
+
+def _exists(wanted: Filter, *views: View) -> bool | None:
+    """Return whether a view has the resource that a filter names; None unless it has a kind and a name."""
+    if not (wanted.kind and wanted.name):
+        return None
+    keys = (Key(*resource.key) for view in views for resource in view.list(wanted.kind))
+    return any(map(wanted.has_key, keys))
 
 
 def _may_see(request: web.Request, context: Context, key: ResourceKey) -> bool:
     return may_see(request, context, KINDS[key.kind], key)
 
 
-def _filter(request: web.Request) -> Callable[[Event], bool]:
+def _filter(request: web.Request) -> Filter:
     """The filters of `/history`, and `search`: a part of the kind, name, actor or reason."""
-    exact, part = filter_of(request), request.query.get("search", "").lower()
-    if not part:
-        return exact
-    return lambda event: (
-        part in f"{event.key.kind} {event.key.name} {event.actor} {event.cause}".lower() and exact(event)
-    )
+    return replace(filter_of(request), text=request.query.get("search", "").lower())
 
 
 def _outcome(existed: bool, exists: bool) -> str:
@@ -230,14 +282,18 @@ def _counts(request: web.Request, entries: Sequence[Entry], first: int, last: in
 
 
 def _differing(
-    entries: Sequence[Entry], wanted: Callable[[Event], bool], before: View, after: View
+    keys: Iterable[ResourceKey], withheld: Container[ResourceKey], before: View, after: View
 ) -> list[ResourceKey]:
-    """The keys whose content differs; policies first, since proxies come and go by the hundred."""
+    """The keys whose content differs; policies first, since proxies come and go by the hundred.
+
+    Args:
+        withheld: The resources whose keys cannot be compared. These differ if they were written.
+    """
 
     def content(resource: Resource | None) -> Any:
+        if resource is not None and resource.key in withheld:
+            return resource.version
         return resource and (resource.spec, resource.labels, resource.status)
 
-    events = (event for entry in entries for event in entry.commit.events if event.key.kind in _SHOWN)
-    keys = {ResourceKey(*event.key) for event in events if wanted(event)}
     differing = (key for key in keys if content(before.get(*key)) != content(after.get(*key)))
     return sorted(differing, key=lambda key: (not KINDS[key.kind].is_policy, key))

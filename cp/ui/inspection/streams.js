@@ -36,7 +36,7 @@ export function rejectionLog(proxy) {
   const idOf = ({ type, name, version }) => `${type} ${name} ${version}`;
   const current = new Map(proxy.rejections.map((rejection) => [idOf(rejection), rejection]));
   const params = { type: `${proxy.type}Insight`, mesh: proxy.mesh, name: proxy.name, size: INSIGHTS_MAX };
-  return loaded(read("/history", params), ({ items }) => {
+  return loaded(read("/history", { ...params, total: false }), ({ items }) => {
     const all = new Map(current);
     for (const { time, resource } of items) {
       const rejections = resource?.subscriptions?.flatMap((stream) => stream.status?.rejections ?? []) ?? [];

@@ -38,16 +38,16 @@ export function resultList({ results, total = results.length }, { isPlan = false
 }
 
 /** Who made a commit or event, when and why. */
-export function byline({ actor, time, reason }) {
+export function byline({ actor, time, reason, copiedBy }) {
   const who = h("strong", { title: actor }, actor.replace(/^mesh-system:/, "") || "unknown");
-  return [who, " ", muted(ago(time)), reason && [" ", h("q", reason)]];
+  return [who, copiedBy && " on Global", " ", muted(ago(time)), reason && [" ", h("q", reason)]];
 }
 
 /** Items of `GET /history/commits`. actions(commit): buttons besides Undo. */
 export function commitList(commits, actions = (_commit) => null) {
   const item = (commit) => {
     const { guard } = commit;
-    const undo = may("WRITE") && commit.undoable &&
+    const undo = may("WRITE") && commit.undoable && !commit.keysWithheld &&
       linkButton(href("change", { undo: commit.index, at: null }), "Undo");
     const head = h(
       "header",
@@ -60,6 +60,7 @@ export function commitList(commits, actions = (_commit) => null) {
       head,
       guard?.message && h("p.muted", sentence(guard.message)),
       resultList(commit),
+      commit.keysWithheld && h("p.muted", "The former keys are not kept, so this cannot be undone."),
     );
   };
   return commits.length ? h("ol.commits", commits.map(item)) : empty("No changes to show.");

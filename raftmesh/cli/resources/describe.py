@@ -96,7 +96,7 @@ def _description(
     findings = [finding for finding in status.findings if finding.severity == "warning"] if status else []
     description["problems"] = [*own, *(finding for finding in findings if finding.message not in listed)]
     description["history"] = _optional(
-        client, "/history", filters | {"size": str(EVENTS_MAX), "include": "changes"}
+        client, "/history", filters | {"size": str(EVENTS_MAX), "include": "changes", "total": "false"}
     )["items"]
     return description
 

@@ -1,6 +1,6 @@
 """`raftmesh history`, `diff` and `watch`: who changed a resource, when, why, and what.
 
-The history is the audit log. As text it is newest first; as JSON lines it is oldest first and complete, and
+The history is the audit log. As text it is newest first; as JSON lines it is oldest first, and
 `--follow` continues where the export ends, across broken connections.
 """
 
@@ -9,15 +9,13 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice, takewhile
-from typing import Any
+from itertools import chain, islice
 
 import click
 import msgspec
 import orjson
 
-from mesh.documents.field_diff import field_changes, of_document
-from mesh.registry import Kind
+from mesh.documents.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -39,10 +37,10 @@ from raftmesh.client.client import Client, history_pages, path_of
 from raftmesh.client.errors import decode_response
 from raftmesh.client.watch import follow
 from raftmesh_api.endpoint import Document
-from raftmesh_api.headers import OLDEST_HEADER
-from raftmesh_api.history import LIST_COMMITS, CommitSummary, Event
+from raftmesh_api.history import GET_HISTORY, GET_HISTORY_DIFF, LIST_COMMITS, CommitSummary, Event
 
 COMMITS_SHOWN = 20  # without a kind and --count
+PAGE_COMMITS_MAX = 200
 _since_option = click.option(
     "--since", type=MOMENT, default="", help="only changes after that log index or time, or in the last 5m"
 )
@@ -59,7 +57,7 @@ _since_option = click.option(
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option("", "the name of the mesh (default: all; for one resource: default)")
 @click.option(
-    "--all", "is_all", is_flag=True, help="all changes of all resources, also those of the control plane"
+    "--all", "is_all", is_flag=True, help="all resources, and also the recent writes of the control plane"
 )
 @output_option((*TEXT, "jsonl", "name"), "name prints each changed resource once", wide="text")
 @_since_option
@@ -103,33 +101,57 @@ def history(
     }
     params = {key: value for key, value in given.items() if value} | {"include": "changes"}
     if is_following:
-        events = (event for _, message in follow(client, "/history", params) for event in message["events"])
-        _print_events(islice(events, count or None), output)
+        _print_events(islice(_followed(client, params), count or None), output)
     elif output == "jsonl":
-        _export(client, params, count)
+        _report_gaps(client, since, with_automatic=True)
+        for line in islice(_exported_lines(client, params), count or None):
+            print(line.decode())
     elif output == "text" and not (kind or is_all):
         _print_commits(client, params, count)
     else:
-        newest = list(islice(history_pages(client, params), count or None))
+        pages = history_pages(client, params)
+        newest = list(islice(pages, 1))
         if kind and name and not newest:
+            _report_gaps(client, since)
             hint = similar_name(client, kind, mesh, name)
             raise CommandError(f'there is no change of {kind.name} "{name}" in the history{hint}')
-        documents = [document for _, document in newest]
-        if output == "text":
-            _print_events(documents, output)
-        else:
-            names = (reference((event.type, event.mesh, event.name)) for event, _ in newest)
-            show(output, documents, *dict.fromkeys(names))
+        _print_newest_first(islice(chain(newest, pages), count or None), output)
+        if since or not count:
+            _report_gaps(client, since, with_automatic=is_all)
+
+
+def _print_newest_first(events: Iterable[tuple[Event, Document]], output: str) -> None:
+    if output == "text":
+        _print_events((document for _, document in events), output)
+        return
+    listed = list(events)
+    names = (reference((event.type, event.mesh, event.name)) for event, _ in listed)
+    show(output, [document for _, document in listed], *dict.fromkeys(names))
+
+
+def _report_gaps(client: Client, since: str, *, with_automatic: bool = False) -> None:
+    """Say on standard error where the history begins, if `since` is before that, or is "" and changes have expired.
+
+    Args:
+        with_automatic: Whether to say, too, where the writes of the control plane and of proxies begin.
+    """
+    page = client.request(GET_HISTORY, params={"since": since or "0", "until": "0"})
+    if page.beginning and (page.beginning.index or since not in ("", "0")):
+        print(f"The history begins {page.beginning}", file=sys.stderr)
+    if with_automatic and page.since_index < page.oldest_index:
+        print(f"Up to index {page.oldest_index}, the history has only the changes by users", file=sys.stderr)
 
 
 def event_lines(event: Event) -> list[str]:
     """Return one event as text."""
     what = f"{event.op} {describe_key((event.type, event.mesh, event.name))}"
     who = f"by {event.actor or 'the control plane'} via {event.via or '-'}"
+    who += " (copied from Global)" if event.copied_by else ""
     return [
         printable(f"{event.index}  {event.time}  {what} {who}"),
         printable(f"    request {event.request_id}" + (f": {event.reason}" if event.reason else "")),
         *(f"    {of_document(msgspec.to_builtins(change))}" for change in event.changes),
+        *(["    the former keys are not kept"] if event.keys_withheld else []),
     ]
 
 
@@ -141,19 +163,31 @@ def _print_events(events: Iterable[Document], output: str) -> None:
             print_coloured(line)
 
 
-def _export(client: Client, params: Mapping[str, str], count: int) -> None:
-    response = client.call("GET", "/history", params={**params, "format": "jsonl"})
-    # The client has decoded a response of a single line.
-    text = response.body if isinstance(response.body, str) else orjson.dumps(response.body).decode() + "\n"
-    sys.stdout.write("".join(text.splitlines(keepends=True)[: count or None]))
-    oldest = response.headers.get(OLDEST_HEADER, "0")
-    if "since" not in params and oldest != "0":
-        warn(f"changes before index {oldest} were compacted")
+def _exported_lines(client: Client, params: Mapping[str, str]) -> Iterator[bytes]:
+    """Yield the JSON of each event, oldest first, as it arrives."""
+    rest = b""
+    with client.stream("/history", {**params, "format": "jsonl"}) as chunks:
+        for chunk in chunks:
+            *lines, rest = (rest + chunk).split(b"\n")
+            yield from lines
 
 
-def commits_by_users(client: Client, params: Mapping[str, str]) -> Iterator[CommitSummary]:
+def _followed(client: Client, params: Mapping[str, str]) -> Iterator[Document]:
+    """Yield the events after `since`, endlessly. The past ones are exported, which reaches further back."""
+    if since := params.get("since"):
+        _report_gaps(client, since, with_automatic=True)
+        index = client.index()
+        yield from map(orjson.loads, _exported_lines(client, {**params, "at": str(index)}))
+        params = {**params, "since": str(max(index, int(since) if since.isdecimal() else 0))}
+    for _, message in follow(client, "/history", params):
+        yield from message["events"]
+
+
+def commits_by_users(
+    client: Client, params: Mapping[str, str], page_size: int = COMMITS_SHOWN + 1
+) -> Iterator[CommitSummary]:
     """Yield the transactions that neither the control plane nor a proxy wrote, newest first."""
-    query = {**params, "automatic": "false", "size": str(COMMITS_SHOWN + 1)}
+    query = {**params, "automatic": "false", "size": str(page_size)}
     while True:
         page = client.request(LIST_COMMITS, params=query)
         yield from page.items
@@ -171,20 +205,15 @@ def undone_index(reason: str) -> int | None:
 def commit_heading(commit: CommitSummary) -> str:
     """Return the index, time, author and reason of a transaction."""
     reason = f": {commit.reason}" if commit.reason else ""
-    return printable(f"{commit.index}  {commit.time}  by {commit.actor or 'the control plane'}{reason}")
+    author = (commit.actor or "the control plane") + (" on Global" if commit.copied_by else "")
+    return printable(f"{commit.index}  {commit.time}  by {author}{reason}")
 
 
 def _print_commits(client: Client, params: Mapping[str, str], count: int) -> None:
-    since = params.get("since", "0")
-    first = (
-        int(since)
-        if since.isdecimal()
-        else client.call("GET", "/meshes", params={"at": since, "size": "1"}).index
-    )
     limit = count or (None if "since" in params else COMMITS_SHOWN)
-    filters = {name: params[name] for name in ("mesh", "actor", "at") if name in params}
+    filters = {name: params[name] for name in ("mesh", "actor", "since", "at") if name in params}
     printed = 0
-    for commit in takewhile(lambda summary: summary.index > first, commits_by_users(client, filters)):
+    for commit in commits_by_users(client, filters, min((limit or PAGE_COMMITS_MAX) + 1, PAGE_COMMITS_MAX)):
         if printed == limit:
             print("Older changes are omitted; use --count N or --since 1h", file=sys.stderr)
             return
@@ -198,6 +227,7 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
         printed += 1
     if not printed:
         print("No changes by users were found; --all includes those of the control plane", file=sys.stderr)
+    _report_gaps(client, params.get("since", ""))
 
 
 @command()
@@ -222,23 +252,33 @@ def diff(
     kind, mesh, name = named_resource(kind_name, name, mesh)
     if not name:
         raise click.UsageError("NAME: is required")
-    then, now = connection.client(at=since), connection.client(at=to)
-    stored = stored_name(now, kind, mesh, name)
-    after = _document(now, kind, mesh, stored)
-    before = _document(then, kind, mesh, stored_name(then, kind, mesh, name) if after is None else stored)
-    if before is None and after is None:
-        hint = similar_name(now, kind, mesh, name)
+    client = connection.client()
+    stored = stored_name(connection.client(at=to), kind, mesh, name)
+    # This also fails for a user who may not read the resource, to whom the difference would look empty.
+    if client.call("GET", path_of(kind, mesh, stored), missing_ok=True).status == 404 and stored == name:
+        stored = stored_name(connection.client(at=since), kind, mesh, name)
+    given = {
+        "type": kind.name,
+        "mesh": mesh if kind.scope == "mesh" else "",
+        "name": stored,
+        "from": since,
+        "at": to,
+    }
+    found, document = client.read(
+        GET_HISTORY_DIFF, params={key: value for key, value in given.items() if value}
+    )
+    if found.beginning and found.beginning.index:
+        warn(f"the history begins {found.beginning}, so earlier changes are not shown")
+    if found.exists is False:
+        hint = similar_name(client, kind, mesh, name)
         raise CommandError(f'there was no {kind.name} with name "{name}" at either point{hint}')
-    changes = field_changes(before, after)
+    if found.keys_withheld:
+        warn("the history no longer has the former keys, so they were not compared")
+    changes = [change for result in document["results"] for change in result["changes"]]
     if output != "text":
-        show(output, [change.document() for change in changes])
+        show(output, changes)
     for change in changes if output == "text" else ():
-        print_coloured(str(change))
-
-
-def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
-    response = client.call("GET", path_of(kind, mesh, name), missing_ok=True)
-    return None if response.status == 404 else response.body
+        print_coloured(str(of_document(change)))
 
 
 @command()

@@ -153,8 +153,9 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
             print(f"skipping a change by a guard: {commit_heading(commit)}")
         elif commit.undoable and all(result.type in CREDENTIAL_KINDS for result in commit.results):
             print(f"skipping a change of secrets or roles: {commit_heading(commit)}")
-        elif not commit.actor.startswith(OTHER_CLUSTERS) and (
-            commit.total > len(commit.results)
+        elif not (commit.copied_by or commit.actor).startswith(OTHER_CLUSTERS) and (
+            commit.keys_withheld
+            or commit.total > len(commit.results)
             or any(item.outcome != "updated" or item.changes for item in commit.results)
         ):
             return commit

@@ -22,6 +22,7 @@ from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from tests.support.cli.running import Cli
 from tests.support.cp.api.planted import LOG, POLICIES, ZIPKIN, planted_world
+from tests.support.cp.api.resources.history import forget_recent_commits
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.worker import Api, ApiFactory
@@ -188,6 +189,16 @@ def leaks(found: dict[str, str]) -> dict[str, str]:
         for marker in MARKERS
         if marker in text
     }
+
+
+@pytest.mark.slow
+async def test_no_route_shows_credentials_of_old_changes(planted: Api) -> None:
+    forget_recent_commits(planted)
+    for group in READERS:
+        assert leaks(await responses(planted.base, await user(planted, "ann", group))) == {}
+    shown = " ".join(leaks(await responses(planted.base, {})))
+    for part in ("jsonl", "commits", "diff", "rollback"):
+        assert part in shown
 
 
 @pytest.mark.slow

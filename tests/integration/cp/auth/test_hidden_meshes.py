@@ -17,6 +17,7 @@ from cp.auth.users import ONLY_MESH
 from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from observe.traffic.service import Traffic
+from tests.support.cp.api.resources.history import forget_recent_commits
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.observe.traffic.zone import load
@@ -86,11 +87,15 @@ def paths_of(route: Route, guard: dict[str, Any]) -> Iterator[str]:
 
 
 @pytest.mark.slow
-async def test_no_api_route_leaks_a_mesh_that_the_user_may_not_read(shared: Api) -> None:
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_no_api_route_leaks_a_mesh_that_the_user_may_not_read(shared: Api, is_old: bool) -> None:
     # Even a role that allows everything is limited.
     await apply(shared, binding("ann", "ann", "admin"), role(MARKER))
     headers = await user(shared, "ann", ONLY_MESH + "default")
     guard = (await shared.get(f"/guards?mesh={OTHER}")).json["items"][0]
+    if is_old:
+        forget_recent_commits(shared)
+        assert MARKER in (await shared.get("/history")).text
     leaks = []
     # A route that declares its scope is in the test from then on. Writes come last, and the logout ends the token.
     for route in sorted(all_routes(), key=lambda route: (route.method != "GET", route.path == "/logout")):

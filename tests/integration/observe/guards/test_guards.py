@@ -17,6 +17,7 @@ from observe.guards import controller, limits
 from observe.guards.changes import guard_of, later_change
 from raftstore.types import Key, Txn
 from tests.support.cli.running import Cli, cli
+from tests.support.cp.api.resources.history import forget_recent_commits
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Answer, Api, ApiFactory
 
@@ -82,9 +83,10 @@ async def test_aborting_a_guarded_change_reverts_its_creations_updates_and_delet
     assert (await api.call("POST", f"/guards/{guard_id}/abort")).status == 409
 
 
+@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
 async def test_each_write_endpoint_starts_a_guard_whose_rollback_is_not_offered_for_undo(
-    api: Api, method: str
+    api: Api, method: str, is_old: bool
 ) -> None:
     await api.mesh()
     await apply(api, timeout("a", 1))
@@ -96,6 +98,8 @@ async def test_each_write_endpoint_starts_a_guard_whose_rollback_is_not_offered_
     await aborted(api, guard["id"])
     assert await seconds_of(api, "a") == 1
 
+    if is_old:
+        forget_recent_commits(api)
     rescue, change, earlier = (await api.get("/history/commits?automatic=false")).json["items"][:3]
     assert [commit["undoable"] for commit in (rescue, change, earlier)] == [False, False, True]
     assert "brings back" in (await api.get(f"/history/rollback?undo={rescue['index']}")).text

@@ -171,11 +171,12 @@ async def test_jsonl_history_export_lists_each_event_once_oldest_first_and_suppo
     assert [e["type"] for e in lines((await timed.get("/history?format=jsonl&type=Mesh")).text)] == ["Mesh"]
 
 
-async def test_history_export_from_a_compacted_index_returns_410(timed: Api, make_api: ApiFactory) -> None:
+async def test_history_export_reaches_before_a_compacted_index(timed: Api, make_api: ApiFactory) -> None:
     timed.store.events.compact(3)
     later = await make_api(timed.store)
-    assert (await later.get("/history?format=jsonl&since=1")).status == 410
-    assert [event["index"] for event in lines((await later.get("/history?format=jsonl")).text)] == [4]
+    answer = await later.get("/history?format=jsonl&since=1")
+    assert [event["index"] for event in lines(answer.text)] == [2, 3, 4]
+    assert answer.headers["X-Raftmesh-Oldest-Index"] == "3"
 
 
 async def test_history_and_its_watch_can_be_filtered_by_mesh(timed: Api) -> None:

@@ -121,6 +121,8 @@ async def test_history_pagination_keeps_a_stable_total_and_never_splits_a_transa
         "items": [],
         "next": None,
         "oldestIndex": 0,
+        "sinceIndex": 0,
+        "beginning": {"index": 0, "time": (await api.get("/history?until=1")).json["items"][0]["time"]},
     }
     assert (await api.get("/history?since=2&until=4")).json["total"] == 2
 

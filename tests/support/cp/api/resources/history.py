@@ -1,8 +1,13 @@
-"""A settable clock for the revision history."""
+"""A settable clock for the history, and a way to age it."""
 
 from __future__ import annotations
 
 from typing import Any
+
+from cp.runtime.view.history import History
+from cp.trail.segments import Beginning
+from raftstore.types import Delete, Put, Txn
+from tests.support.cp.worker import Api
 
 NOON = 1_700_000_000_000  # 2023-11-14T22:13:20Z
 
@@ -17,3 +22,15 @@ class Clock:
 
 def seconds_of(document: Any) -> str:
     return str(document["spec"]["to"][0]["default"]["connectionTimeout"])
+
+
+def forget_recent_commits(api: Api) -> None:
+    """Empty a worker's window, as many writes of proxies would. Its history is then the audit trail alone."""
+    live = api.worker.live
+    live.history = History(live.view)
+
+
+async def expire_until(api: Api, index: int, time_ms: int) -> None:
+    """Move the beginning of the audit trail, as the deletion of its oldest chunk does."""
+    former = await api.worker.context.trail.beginning()
+    await api.store.submit(Txn((Delete(former.key), Put(Beginning(index, time_ms).key, b""))))
