@@ -13,8 +13,8 @@ from mesh.reader import Reader
 from mesh.records import CLUSTER_VERSION
 from mesh.resource import Resource
 
-# The oldest cluster version that this build runs at. A log has it until its first transaction sets one.
-OLDEST = 5
+# The oldest cluster version that this build runs at. An older cluster is migrated to it (cp/migrations).
+OLDEST = 6
 
 
 class Gate(Enum):
@@ -44,7 +44,6 @@ class Feature(Gate):
     A member's value is that version and its name in messages.
     """
 
-    FAULT_HEADERS = 6, "limiting a fault to requests with a header"
     HOST_IDENTITIES = 7, "choosing the identity of a host with several services"
     INITIAL_POLICIES_LAST = 7, "the precedence of all other policies over the initial ones"
     RESOLVED_WILDCARDS = 7, "resolving the wildcard and portless domains of a MeshPassthrough"

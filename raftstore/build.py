@@ -6,14 +6,14 @@ from raftstore.errors import WrongDataDir
 
 # The same as `version` in pyproject.toml.
 RELEASE = "0.6.0"
-# The newest and the oldest cluster version that this build supports (ADR 272).
+# The newest cluster version that this build supports. It opens the data of all older ones.
 VERSION = 7
-OLDEST_VERSION = 5
-# How an older cluster gets to that version.
-UPGRADE_PATH = (
-    "run that cluster with raftmesh 0.5.0, run `raftmesh cluster finish-upgrade`, "
-    "and then upgrade to this release"
-)
+# The cluster version of the previous release. A peer must support it, and an older cluster is migrated to it.
+OLDEST_VERSION = 6
+# The cluster version of a log without a record of it: an empty one, or one of the first format.
+FIRST_VERSION = 1
+# How a cluster of an older release is upgraded.
+UPGRADE_PATH = "stop all replicas, and start them all with the new release"
 
 
 class TooOld(WrongDataDir):
@@ -30,17 +30,4 @@ def check_supported(version: int, what: str) -> None:
         raise TooOld(
             f"{what} is at cluster version {version}, and raftmesh {RELEASE} supports versions up to {VERSION}: "
             "run a newer release; to go back, restore a backup from before `raftmesh cluster finish-upgrade`"
-        )
-
-
-def check_not_obsolete(version: int, what: str) -> None:
-    """Raise WrongDataDir if a cluster version is older than this build supports.
-
-    Args:
-        what: Names the cluster, directory or backup in the error message.
-    """
-    if version < OLDEST_VERSION:
-        raise WrongDataDir(
-            f"{what} is at cluster version {version}, and this build needs at least version "
-            f"{OLDEST_VERSION}: {UPGRADE_PATH}"
         )

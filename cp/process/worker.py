@@ -28,6 +28,7 @@ from cp.initial_resources import provided_by
 from cp.isolation.controller import halt_quarantined_meshes
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
+from cp.migrations.startup import migrate
 from cp.observability.config_audit import Auditor
 from cp.observability.monitoring.server import MonitoringAssignments
 from cp.pki.certificates.issuer import Issuer
@@ -313,6 +314,7 @@ class Worker:
         if self._api_server is not None:
             await self._api_server.bind_http()
         await self.live.catch_up()
+        await migrate(self.store, self.live, self.config.mode)
         require_stored_name(self.config, self.live.view)
         self.background.keep("leadership", self.leadership.run)
 

@@ -40,13 +40,12 @@ from mesh.confinement.format_syntax import format_errors
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
-from mesh.features import FEATURE_OF_KIND, Feature
+from mesh.features import FEATURE_OF_KIND
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshopa import KIND as MESH_OPA
 from mesh.kinds.security.meshopa import is_sandboxed
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX, parse_instances, revocation_list_name
-from mesh.kinds.traffic.meshfaultinjection import matches_headers
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.limits import ERRORS_MAX
 from mesh.policy.binding import BINDABLE_KINDS
@@ -90,12 +89,10 @@ def _identity_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[Fi
 
 
 def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
-    """Yield an error if the resource's kind, or a field, is newer than some replica of the cluster can read."""
+    """Yield an error if the resource's kind is newer than some replica of the cluster can read."""
     feature = FEATURE_OF_KIND.get(update.resource.kind)
     if feature is not None and (refusal := feature.refusal(plan.view)):
         yield FieldError("type", refusal)
-    if matches_headers(update.resource) and (refusal := Feature.FAULT_HEADERS.refusal(plan.view)):
-        yield FieldError("spec.rules", refusal)
 
 
 def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:

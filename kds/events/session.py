@@ -35,7 +35,7 @@ from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import FAULT_HEADERS
 from kds.rules.receiver import Receiver as Profile
-from mesh.features import Feature, disabled_kinds
+from mesh.features import disabled_kinds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
@@ -89,7 +89,7 @@ class Session:
         self._disabled_kinds = disabled_kinds(live.view)
         kinds = tuple(kind for kind in KINDS if kind not in self._disabled_kinds)
         self._hello = Hello(
-            PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, _features(live.view), frames.RULES
+            PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, (FAULT_HEADERS,), frames.RULES
         )
         self._epoch = current_epoch(live.view)
         self._told_watermark = ""
@@ -149,8 +149,6 @@ class Session:
         """
         if self._disabled_kinds and self._disabled_kinds != disabled_kinds(self._live.view):
             raise Superseded("the upgrade is finished; a new connection subscribes to the new kinds")
-        if self._hello.features != _features(self._live.view):
-            raise Superseded("the upgrade is finished; a new connection announces the new features")
         if self._epoch != current_epoch(self._live.view):
             raise Superseded(watermarks.LOSS)
         if not self._greeted:
@@ -241,8 +239,7 @@ class Session:
         own = self._hello
         self.sender = self.sender_type(self._live, to_peer, own.cluster, to_global=not self._is_global)
         # A change of the releases causes a comparison, which fetches the kinds that were disabled before.
-        is_upgrading = bool(self._disabled_kinds) or FAULT_HEADERS not in own.features
-        own_release = f"{own.release}/upgrading" if is_upgrading else own.release
+        own_release = f"{own.release}/upgrading" if self._disabled_kinds else own.release
         releases = (own_release, f"{hello.release}/{hello.rules}" if hello.rules else hello.release)
         self.receiver = self.receiver_type(
             from_peer, self._zone, hello.cluster, releases, to_global=self._is_global
@@ -323,8 +320,3 @@ class Session:
         """Return whether the peer's flow-control window has room for another message."""
         window = self.peer.window_bytes if self.peer is not None else 0
         return self._sent_bytes - self._credit_bytes < max(window, 1)
-
-
-def _features(view: View) -> tuple[str, ...]:
-    """Return the optional features that all replicas of this cluster support."""
-    return (FAULT_HEADERS,) if Feature.FAULT_HEADERS.is_enabled(view) else ()

@@ -29,7 +29,7 @@ from pathlib import Path
 
 import msgspec
 
-from raftstore.build import OLDEST_VERSION, check_not_obsolete, check_supported
+from raftstore.build import FIRST_VERSION, check_supported
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log.inspect import verify
 from raftstore.private_files import remove_unfinished, sync_dir, write_private
@@ -55,7 +55,7 @@ class Meta:
 
     cluster_id: str
     node_id: str
-    format: int = OLDEST_VERSION
+    format: int = FIRST_VERSION
     recovering: bool = False
     outdated: bool = False
 
@@ -87,11 +87,7 @@ class DataDir:
                 _refuse_foreign_content(path)
                 meta = Meta(cluster_id, node_id)
                 _write_meta(path, meta)
-            _check(path, meta, cluster_id, node_id)
-            if meta.format < OLDEST_VERSION:
-                # It has no log yet. With this format, it would be refused once it has received one.
-                meta = replace(meta, format=OLDEST_VERSION)
-                _write_meta(path, meta)
+            check_owner(path, meta, cluster_id, node_id)
             for name in (_WAL, _SNAPSHOTS):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
             remove_unfinished(path / _CHECKPOINTS)
@@ -241,9 +237,6 @@ def read_meta(path: Path | str) -> Meta | None:
     try:
         data = json.loads(file.read_bytes())
         check_supported(data["format"], str(path))
-        # Release 0.5.0 writes format 4 until its log tells it the cluster version.
-        if data["format"] < OLDEST_VERSION and _has_log(Path(path)):
-            check_not_obsolete(data["format"], str(path))
         return Meta(
             cluster_id=str(data["cluster_id"]),
             node_id=str(data["node_id"]),
@@ -277,7 +270,8 @@ def _make(path: Path, mode: int = 0o777) -> None:
     sync_dir(path.parent)
 
 
-def _check(path: Path, meta: Meta, cluster_id: str, node_id: str) -> None:
+def check_owner(path: Path, meta: Meta, cluster_id: str, node_id: str) -> None:
+    """Raise WrongDataDir if a directory belongs to another cluster or replica."""
     # The id of a cluster is that of its CA, or the node id without one; so data moves by backup and restore only.
     remedy = "to move the data into a new cluster, use `raftmesh backup` and `raftmesh restore`"
     for what, actual, wanted, alternative in (

@@ -10,9 +10,9 @@ are dialed, too, at which any member may answer. Both sides begin with one hello
 
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
-node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
-the bytes are not valid frames. A replica that learns in this way that it is too old ends. A refused hello is
-answered with ("refused", the reason).
+node or cluster is not the expected one, if the peer is older than the previous release, if either side does not support
+the cluster version that the other knows, or if the bytes are not valid frames. A replica that learns in this way that
+it is too old ends. A refused hello is answered with ("refused", the reason).
 
 A connection only replaces that of the same process. Another process is refused while the older connection lasts. If
 that proves to be alive, the refused process gets ("duplicate", the other's host, its link's age in ms), and ends.
@@ -38,7 +38,6 @@ from typing import Any
 
 from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
-from raftstore.errors import WrongDataDir
 from raftstore.net.certificates import BadCertificate
 from raftstore.net.duplicates import Duplicate, DuplicateReplica, is_running_at
 from raftstore.net.frames import FrameError, Value, encode
@@ -75,8 +74,7 @@ class Transport:
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._socket: socket.socket | None = None
         self._slots: Slots[Link] = Slots(limits.HANDSHAKES_MAX, limits.HANDSHAKES_PER_ADDRESS_MAX)
-        self._version = build.OLDEST_VERSION
-        self.is_version_logged = False  # whether this replica has applied the record of the cluster version
+        self._version = build.FIRST_VERSION
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
         self._process = secrets.token_hex(8)
         self._duplicates: dict[str, Duplicate] = {}  # the latest of each member, including this replica
@@ -248,7 +246,7 @@ class Transport:
         if value.get("to") not in (None, self._me.node_id):
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
         assert link.claimed is not None
-        if why := self._membership_error(link.claimed, value, link):
+        if why := _outdated_error(value) or self._membership_error(link.claimed, value, link):
             return why
         link.process = f"{value.get('process', '')!s:.64}"
         return self._versions_error(value, link) or self._duplicate_error(link.claimed, link)
@@ -305,13 +303,6 @@ class Transport:
         except build.TooOld as error:
             self.owner.fail(error)
             return str(error)
-        # Release 0.5.0 also announces version 4 while its log is empty. Only a replica that knows the
-        # cluster's version can rule out that the peer would send it an obsolete log.
-        if not self.is_version_logged:
-            try:
-                build.check_not_obsolete(current, "its log")
-            except WrongDataDir as error:
-                return str(error)
         return self._too_old(link)
 
     def _too_old(self, link: Link) -> str | None:
@@ -497,3 +488,15 @@ class Transport:
         if trusted - self._tls.authorities:
             for link in [*self._links.values(), *self._pending]:
                 link.abort()
+
+
+def _outdated_error(hello: Mapping[str, object]) -> str:
+    """Return why a peer that is older than the previous release is refused, or ""."""
+    # The first release states neither its number nor its version.
+    newest = hello.get("version", build.FIRST_VERSION)
+    if type(newest) is not int or newest >= build.OLDEST_VERSION:
+        return ""
+    return (
+        f"it runs raftmesh {hello.get('release', '0.1.0')!s:.64}, which is too old for an upgrade of one replica at a "
+        f"time: {build.UPGRADE_PATH}"
+    )

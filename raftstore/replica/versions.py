@@ -9,7 +9,7 @@ from raftstore import build
 from raftstore.log.data_directory import DataDir
 from raftstore.net.transport import Transport
 from raftstore.port import Member, Status
-from raftstore.state.cluster_version import VERSION_KEY, version_of
+from raftstore.state.cluster_version import version_of
 from raftstore.state.records import State
 
 log = logging.getLogger(__name__)
@@ -30,8 +30,6 @@ class Versions:
 
         Blocks for one sync, once per upgrade. If the directory cannot be written, the next call tries again.
         """
-        if self._transport is not None and not self._transport.is_version_logged:
-            self._transport.is_version_logged = state.get(VERSION_KEY) is not None
         version = version_of(state)
         if version <= self._directory.meta.format:
             return

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raftstore import limits
-from raftstore.build import check_not_obsolete
 from raftstore.driver.asyncio_driver import paced
 from raftstore.errors import DiskFailed, WrongDataDir
 from raftstore.log.data_directory import DataDir
@@ -81,7 +80,7 @@ def read_backup(path: Path | str) -> Snapshot:
 
     Raises:
         Corrupt: The file is damaged or incomplete.
-        WrongDataDir: This build does not support the backup's cluster version.
+        WrongDataDir: The backup has a newer cluster version than this build supports.
         DiskFailed: The file cannot be read.
     """
     reader = SnapshotReader(str(path))
@@ -91,10 +90,7 @@ def read_backup(path: Path | str) -> Snapshot:
                 reader.feed(data)
     except OSError as error:
         raise DiskFailed(f"reading backup {path}: {error.strerror or error}") from error
-    snapshot = reader.finish()
-    # Snapshots in a data directory get no such check, because the log entries after them may raise the version.
-    check_not_obsolete(reader.cluster_version, str(path))
-    return snapshot
+    return reader.finish()
 
 
 def restore(

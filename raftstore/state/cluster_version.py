@@ -6,7 +6,7 @@ the hello, so that a build can refuse all of these before it reads a record.
 
 from __future__ import annotations
 
-from raftstore.build import OLDEST_VERSION
+from raftstore.build import FIRST_VERSION
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.types import Key, Put
@@ -15,9 +15,9 @@ VERSION_KEY = Key(OWN_KIND, "", "version")
 
 
 def version_of(state: State) -> int:
-    """Return the cluster version of a state; the oldest one until the first transaction sets it."""
+    """Return the cluster version of a state; the first one until a transaction sets it."""
     record = state.get(VERSION_KEY)
-    return OLDEST_VERSION if record is None else int(record.value)
+    return FIRST_VERSION if record is None else int(record.value)
 
 
 def put_version(version: int) -> Put:

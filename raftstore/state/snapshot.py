@@ -284,7 +284,6 @@ class SnapshotReader:
 
     def __init__(self, name: str = "the snapshot", *, cluster_id: str | None = None) -> None:
         self.name = name
-        self.cluster_version = 0  # known once the preamble has been read
         self.header: Header | None = None
         self.offset = 0
         self._cluster_id = cluster_id
@@ -346,7 +345,6 @@ class SnapshotReader:
         if head[:-1] != MAGIC or not head[-1]:
             raise self._corrupt("not a snapshot")
         check_supported(head[-1], self.name)
-        self.cluster_version = head[-1]
         self._crc = google_crc32c.value(head)
         self._consume(_PREAMBLE_BYTES)
         return True

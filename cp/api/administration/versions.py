@@ -13,6 +13,7 @@ from cp.api.routing import route
 from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
+from cp.migrations.startup import needs_migration
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from cp.trail.keeper import Keeper
 from cp.trail.segments import UPGRADED
@@ -33,6 +34,12 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
     pending = pending_policies(view)
+    if needs_migration(view):
+        raise Problem(
+            409,
+            "Could not finish the upgrade",
+            "the data is not migrated yet; retry when the replica is ready",
+        )
     if target > before:
         if blockers := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))

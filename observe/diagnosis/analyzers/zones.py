@@ -8,7 +8,7 @@ from cp.runtime.settings.schema import Config
 from cp.services.host_addresses import LOOKUP_S_MAX
 from cp.zones.links import known_links, why_waiting
 from kds.budget import EXCEEDED
-from kds.link_status import count_of, holder_of
+from kds.link_status import count_of, holder_of, permissions_of
 from kds.rules.sharing import list_withheld
 from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
 from mesh.analysis.proxy_state import untrusted_zones
@@ -16,7 +16,7 @@ from mesh.analysis.registry import Needs, analyzer
 from mesh.proxies.host_addresses import advertised_names, ip_of
 from mesh.proxies.ingress_addresses import address_conflicts
 from mesh.reader import Reader
-from mesh.records import LINK_STATUS
+from mesh.records import LINK_STATUS, ZONE_PERMISSIONS
 from mesh.records.links import LinkStatus
 from mesh.view import View
 from observe.diagnosis.inputs import ClusterState, Replica, replica_check
@@ -73,7 +73,7 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
     config = replica.config
     reader = replica.view
     if config.mode == "global":
-        yield from _admission_of_zones(config)
+        yield from _admission_of_zones(config, reader)
         yield from _keys_of_zones(reader)
     for link in known_links(config, reader):
         if refused := why_waiting(reader, link.zone) or (link.connected and link.notice):
@@ -103,12 +103,20 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
             yield from _check_blocked_resources(reader, link)
 
 
-def _admission_of_zones(config: Config) -> Iterator[Diagnostic]:
+def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Diagnostic]:
     gets = "gets the keys and CAs of all meshes"
     if config.multizone.global_.kds.auth.type == "none":
         remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
         text = f"multizone.global.kds.auth.type is none: anyone who can reach the KDS port {gets}; {remedy}"
         yield replica_check("zones", "warning", text)
+    for zone in ZONE_PERMISSIONS.suffixes(reader):
+        permissions = permissions_of(reader, zone)
+        if permissions.without_token and not permissions.networks:
+            text = (
+                f"zone {zone} may connect without a token from any address: anyone who knows its name {gets}"
+            )
+            remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
+            yield replica_check("zones", "warning", f"{text}; {remedy}")
 
 
 def _keys_of_zones(reader: Reader) -> Iterator[Diagnostic]:

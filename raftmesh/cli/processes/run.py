@@ -18,6 +18,7 @@ from pathlib import Path
 import click
 import uvloop
 
+from cp.migrations.preflight import check_data_directory
 from cp.pki.certificates.server_tls import certify_single_replica
 from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
@@ -38,8 +39,7 @@ from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import group
 from raftmesh.cli.parameters import PATH, exclusive, flag, pass_flags
-from raftstore.errors import Corrupt, StoreError
-from raftstore.log.data_directory import read_meta
+from raftstore.errors import StoreError
 from raftstore.membership.addresses import is_anywhere
 from raftstore.net.certificates import check_node
 from raftstore.replica.offline_recovery import prepare_rebuild
@@ -158,7 +158,10 @@ def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_fr
         configure(loaded.config.log, "cp")
         for warning in loaded.warnings:
             log.warning("%s", warning)
-        _check_cluster_version(loaded.config)
+        with unusable_store():
+            # A pod rebuilds its volume by itself.
+            is_pod = bool(loaded.config.raft.stateful_set.name)
+            check_data_directory(loaded.config, may_rebuild=recover_from_peers or is_pod)
         if addresses := flags.address_variables(loaded.config):
             environ.update(addresses)
             loaded = reload()
@@ -180,13 +183,6 @@ def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_fr
         log.exception("the control plane stopped on an internal error")
         return os.EX_SOFTWARE
     return 0
-
-
-def _check_cluster_version(config: Config) -> None:
-    """Refuse a data directory of an unsupported cluster version before anything is written to it."""
-    # The store reports other faults of the directory, and may be able to repair them.
-    with unusable_store(), contextlib.suppress(Corrupt, OSError):
-        read_meta(config.raft.data_dir)
 
 
 def _prepare_member(config: Config, token: str, reload: Callable[..., Loaded], is_rebuilt: bool) -> Config:

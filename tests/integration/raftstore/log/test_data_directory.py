@@ -11,12 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from raftmesh.demo.launcher import replica_command
 from raftstore import build
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.log import RealDisk, Wal, verify
 from raftstore.log.data_directory import DataDir, Meta, read_meta
-from raftstore.service.backup import restore
 from raftstore.state.machine import StateMachine
 from raftstore.state.snapshot import load_latest
 from raftstore.types import Key
@@ -104,61 +102,7 @@ def test_recovery_keeps_the_old_log_and_persists_the_recovering_flag(tmp_path: P
         assert not directory.meta.recovering
 
 
-def content_of(path: Path) -> dict[Path, bytes | None]:
-    return {entry: entry.read_bytes() if entry.is_file() else None for entry in path.rglob("*")}
-
-
-def test_a_directory_of_cluster_version_4_is_refused_and_left_untouched(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v4", tmp_path / "data")
-    before = content_of(path)
-    with pytest.raises(WrongDataDir, match=r"cluster version 4\b.*0\.5\.0.*finish-upgrade"):
-        open_dir(path, "fixture", "n1")
-    assert content_of(path) == before
-
-
-@pytest.mark.slow
-@pytest.mark.process
-def test_a_control_plane_writes_nothing_to_a_directory_that_it_refuses(tmp_path: Path) -> None:
-    path = shutil.copytree(FIXTURES / "datadir-v4", tmp_path / "data")
-    before = content_of(path)
-    command = replica_command()
-    environ = {**os.environ, "RAFTMESH_RAFT_DATA_DIR": str(path)}
-    ended = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=120, check=False)
-    assert ended.returncode != 0 and "`raftmesh cluster finish-upgrade`" in ended.stderr
-    assert content_of(path) == before
-
-
-@pytest.mark.parametrize("has_entry", [False, True])
-def test_a_directory_of_format_4_opens_only_if_it_never_received_a_log(
-    tmp_path: Path, has_entry: bool
-) -> None:
-    with open_dir(tmp_path) as directory:
-        wal = Wal.open(RealDisk(directory.wal_path), cluster_id="c1", node_id="n1")
-        wal.add(b"\x01", 1, 0)
-        wal.setCurrentTerm(3, "n2")
-        if has_entry:
-            wal.add(b"\x01", 2, 3)
-        wal.close()
-    meta_path = tmp_path / "meta.json"
-    meta_path.write_text(json.dumps(json.loads(meta_path.read_text()) | {"format": 4, "recovering": True}))
-    if has_entry:
-        with pytest.raises(WrongDataDir, match="cluster version 4"):
-            open_dir(tmp_path)
-    else:
-        open_dir(tmp_path).close()
-        assert read_meta(tmp_path) == Meta("c1", "n1", format=5, recovering=True)
-        assert verify(tmp_path / "wal").vote == "n2"
-
-
-def test_a_backup_of_cluster_version_4_is_refused(tmp_path: Path) -> None:
-    # The snapshot of this directory is from before its upgrade was finished.
-    (file,) = (FIXTURES / "datadir-v6" / "snapshots").iterdir()
-    with pytest.raises(WrongDataDir, match=r"cluster version 4\b.*finish-upgrade"):
-        restore(file, tmp_path / "data", cluster_id="new", node_id="n1", voters=["n1"])
-    assert not (tmp_path / "data").exists()
-
-
-@pytest.mark.parametrize("version", range(build.OLDEST_VERSION, build.VERSION + 1))
+@pytest.mark.parametrize("version", range(build.FIRST_VERSION, build.VERSION + 1))
 def test_a_data_directory_of_every_format_opens(tmp_path: Path, version: int) -> None:
     """Each fixture was written once, by tests/fixtures/make_datadir.py, with the release that introduced it."""
     path = tmp_path / "data"

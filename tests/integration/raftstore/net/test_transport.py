@@ -166,7 +166,7 @@ async def stranger(net: Net, tls_of: str | None, first: bytes, root: Path | None
 def hello(net: Net, node_id: str, **changed: object) -> bytes:
     cluster = load_tls(net.root, "a").identity.cluster_id
     return encode(
-        {"protocol": 5, "version": 5, "release": "former", "cluster": cluster, "node": node_id, "to": "a"}
+        {"protocol": 6, "version": 6, "release": "former", "cluster": cluster, "node": node_id, "to": "a"}
         | changed,
         1 << 20,
     )
@@ -309,8 +309,8 @@ async def test_a_peer_with_a_certificate_from_another_ca_is_rejected(
     [
         ({"node": "c"}, "it claims to be 'c', but its certificate names 'b'"),
         ({"cluster": "0" * 32}, "it belongs to cluster '000"),
-        ({"protocol": 99}, "it uses protocol 99, but supports cluster versions up to 5"),
-        ({"protocol": 4}, "its log is at cluster version 4"),
+        ({"protocol": 99}, "it uses protocol 99, but supports cluster versions up to 6"),
+        ({"protocol": 5, "version": 5}, "it runs raftmesh former, which is too old"),
         ({"version": "2"}, "supports cluster versions up to '2'"),
         ({"to": "z"}, "it expects 'z', and this is 'a'"),
     ],
@@ -336,20 +336,19 @@ async def test_a_peer_that_does_not_support_the_cluster_version_is_disconnected_
     _, writer = await asyncio.open_connection("127.0.0.1", a.port, ssl=load_tls(net.root, "b").client)
     writer.write(hello(net, "b"))
     await eventually(lambda: a.connected("b"), "the older peer connects")
-    assert a.build_of("b") == ("former", 5)
-    a.require(6)
-    await refused(caplog, "it runs raftmesh former, which supports cluster versions up to 5")
+    assert a.build_of("b") == ("former", 6)
+    a.require(7)
+    await refused(caplog, "it runs raftmesh former, which supports cluster versions up to 6")
     await eventually(lambda: net.owners["a"].down == ["b"], "the older peer is disconnected")
     await stranger(net, "b", hello(net, "b"))
-    assert (net.owners["a"].up, a.build_of("b"), a.hello("b")["protocol"]) == (["b"], ("", 0), 6)
+    assert (net.owners["a"].up, a.build_of("b"), a.hello("b")["protocol"]) == (["b"], ("", 0), 7)
     writer.close()
 
 
-async def test_a_replica_with_a_log_accepts_an_empty_peer_with_an_older_protocol_version(net: Net) -> None:
+async def test_a_peer_whose_log_has_an_older_cluster_version_is_accepted(net: Net) -> None:
     await net.add("a")
     issue(net.root, "b")
     transport = net.transports["a"]
-    transport.is_version_logged = True
     transport.set_peers({"b": ("127.0.0.1", 1)})
     _, writer = await asyncio.open_connection("127.0.0.1", transport.port, ssl=load_tls(net.root, "b").client)
     writer.write(hello(net, "b", protocol=4))

@@ -37,7 +37,7 @@ async def test_directories_and_backups_have_the_format_of_the_cluster_version(
 ) -> None:
     support_next_version(monkeypatch)
     leader = await replicas.leader()
-    await leader.submit(put("a"))
+    await leader.submit(Txn((put_version(build.OLDEST_VERSION),)))
     before = b"".join([chunk async for chunk in backup.stream(leader)])
     assert (before[:7], format_of(tmp_path / leader.id)) == (
         b"RMSNAP%c" % build.OLDEST_VERSION,
@@ -96,7 +96,7 @@ async def test_a_replica_ends_when_a_peer_knows_a_newer_cluster_version(
         await replicas.running["n3"].failed
 
 
-async def test_a_peer_from_before_0_4_0_is_rejected_with_the_upgrade_path(
+async def test_a_peer_that_is_older_than_the_previous_release_is_rejected_with_the_remedy(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     current_hello = Transport.hello
@@ -110,7 +110,7 @@ async def test_a_peer_from_before_0_4_0_is_rejected_with_the_upgrade_path(
     await replicas.start()
     try:
         await eventually(
-            lambda: "run that cluster with raftmesh 0.5.0" in caplog.text, "the peer is rejected"
+            lambda: "stop all replicas, and start them all" in caplog.text, "the peer is rejected"
         )
     finally:
         await replicas.close()

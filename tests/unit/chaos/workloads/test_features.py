@@ -42,7 +42,6 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
-    Feature.FAULT_HEADERS: "MeshFaultInjection",
     Feature.HOST_IDENTITIES: EVERY_CASE,  # each server has a service for HTTP, and one for TCP
     Feature.INITIAL_POLICIES_LAST: "MeshTimeout",
     Feature.RESOLVED_WILDCARDS: "MeshPassthrough",

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from chaos.builders import mesh, policy
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
@@ -119,12 +118,3 @@ async def test_a_record_that_no_replica_can_read_is_reported_and_can_be_discarde
     discarded = await api.call("POST", "/cluster/discard-unreadable")
     assert discarded.json == {"deleted": ["MeshFuture/default/f"], "remaining": 0}
     assert await checks(api, "log") == []
-
-
-async def test_a_fault_with_headers_waits_for_the_end_of_the_upgrade(make_api: ApiFactory) -> None:
-    api, _ = await upgraded(make_api, mesh())
-    rule = {"matches": [{"headers": [{"name": "end-user", "value": "tester"}]}], "default": {}}
-    fault = policy("MeshFaultInjection", "f", rules=[rule])
-    assert "finish-upgrade" in (await api.put("/meshes/default/meshfaultinjections/f", fault)).text
-    await api.call("POST", FINISH)
-    assert (await api.put("/meshes/default/meshfaultinjections/f", fault)).status == 201
