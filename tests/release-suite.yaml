@@ -114,6 +114,8 @@ running-application.md:
 - applications/test_running_application.py::test_an_application_joins_and_leaves_without_a_failed_request
 services.md, The upgrade from the previous release:
 - e2e/howto/test_journey.py::test_with_an_upgrade_from_the_newest_release
+The data of every release:
+- faults/test_stored_formats.py
 The upgrade on Kubernetes:
 - kubernetes/test_upgrade.py
 template.md:
