@@ -30,6 +30,7 @@ from cp.runtime.settings.schema import Encryption
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from mesh.view import View
+from raftmesh.demo.launcher import replica_command
 from raftmesh_api.transport.responses import ApiResponse
 from raftstore.build import OLDEST_VERSION
 from raftstore.state.membership_record import OWN_KIND
@@ -77,7 +78,7 @@ class StoredReplica(Replica):
         return self.home / "data"
 
     async def start(self, *flags: str, wait: bool = True) -> None:
-        await self.launch("cp", "run", f"--config={CONFIG}", *flags)
+        await self.launch(*replica_command(Path(CONFIG), *flags, program=()))
         if wait:
             await self.ready()
 

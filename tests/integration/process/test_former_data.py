@@ -9,7 +9,7 @@ import pytest
 
 from mesh.records import RECORDS
 from mesh.records.record import RECORD_KIND
-from raftmesh.demo.launcher import THIS_BUILD
+from raftmesh.demo.launcher import THIS_BUILD, replica_command
 from raftstore import build
 from raftstore.replica.offline_recovery import read_state
 from raftstore.service.backup import read_backup
@@ -99,6 +99,6 @@ def test_a_start_that_fails_changes_no_byte(tmp_path, fault, message):
         meta = data / "meta.json"
         meta.write_text(json.dumps(json.loads(meta.read_text()) | {"format": build.VERSION + 1}))
     before = content_of(data)
-    ended = raftmesh("cp", "run", **environ)
+    ended = raftmesh(*replica_command(program=()), **environ)
     assert ended.returncode == os.EX_CONFIG and message in ended.stderr, ended.stderr
     assert content_of(data) == before
