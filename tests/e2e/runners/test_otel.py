@@ -25,8 +25,6 @@ from tests.support.kuma_markers import needs_kuma, with_kuma
 from tests.support.runners.collectors import collectors
 from tests.support.runners.proxies import MEMORY_MB_MAX, OUTBOUND_PORT, runner, start_mesh
 
-RELAY_MB_MAX = 4  # what relaying OpenTelemetry may add to a runner with its cache
-
 pytestmark = [pytest.mark.isolated, pytest.mark.process, pytest.mark.envoy]
 
 KEY = "key of the host"
@@ -143,7 +141,7 @@ async def test_telemetry_goes_to_the_collector_set_in_the_host_environment(
                     return text in collector.arrived.get(where, b"")
 
                 await eventually(has_arrived, f"{text!r} arrives at {where}", 60)
-            assert dp != "raftmesh" or proxy.memory_mb() <= MEMORY_MB_MAX + RELAY_MB_MAX
+            assert dp != "raftmesh" or proxy.memory_mb() <= MEMORY_MB_MAX
             for path in (proxy.process.log_path, tmp_path / "web/work/bootstrap.yaml"):
                 assert KEY not in path.read_text().replace("%20", " ")
         finally:

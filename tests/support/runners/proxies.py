@@ -23,7 +23,7 @@ from raftmesh.demo.processes import Process
 
 INBOUND_PORT, OUTBOUND_PORT, IDLE_PORT = 8080, 8081, 8082
 DRAIN_S = 5
-MEMORY_MB_MAX = 30
+MEMORY_MB_MAX = 34  # with the cache, which is on by default
 
 
 @dataclass(frozen=True, slots=True)
