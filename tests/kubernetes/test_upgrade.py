@@ -64,7 +64,7 @@ async def test_former_sidecars_survive_the_upgrade_a_switch_and_their_deletion(c
 
     async with shop.traffic() as load:
         former_client, former_server = await _traits(shop, "client"), await _traits(shop, "blue")
-        assert ("inbound", ECHO_PORT, "tcp") in former_server.protocols
+        assert ("inbound", ECHO_PORT, "http") in former_server.protocols
         await chart.install(cluster, {})
         await shop.apply(_service("green"))
         await load.until_served("green", 50)

@@ -343,7 +343,7 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     flowing, failed = re.compile(r"\bok\b"), shop.traffic.tally.failed
     await user.open()
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
-    await user.sees_on_map("backend", r"v1 [1-9]\d%, v2 [1-9]\d%")
+    await user.sees_on_map("backend", r"v1 [1-9]\d(\.\d)?%, v2 [1-9]\d(\.\d)?%")
     await shop.apply(json.dumps(route_to("v2")), "ana", "release v2")
     await user.sees("Recent changes", "release v2")
     await user.sees_on_map("web calls backend-v2", "100% · ")

@@ -57,6 +57,7 @@ def token_in(output: str) -> str:
 
 def start_proxy(shell: Terminal) -> None:
     run(shell, 1, "raftmesh generate join-token --service web > web.join && echo issued", "…\nissued\n")
+    run(shell, 1, "raftmesh mesh init --allow-all")  # or `doctor` reports that the proxy denies all calls
     run(shell, 5, "python3 -m http.server 8080 > web.log 2>&1 &")
     run(shell, 5, "raftmesh dp run web --port 8080 --join-token-file web.join > proxy.log 2>&1 &")
     wait_for_proxy(shell, 1)
