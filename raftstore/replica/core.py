@@ -37,6 +37,7 @@ from raftstore.membership.readmission import Rejoin
 from raftstore.net.frames import FrameError, Value
 from raftstore.replica import garbage_collection
 from raftstore.replica.administration import Admin
+from raftstore.replica.full_disks import FullDisks
 from raftstore.replica.quorum_log import QuorumLog
 from raftstore.replica.send_queues import Outbound
 from raftstore.replica.snapshots.compaction import Compactor
@@ -111,10 +112,12 @@ class ReplicaCore:
         self.node = self._make_node()
         self._announcer = Announcer(self.node, driver, self.wake)
         self.outbound = Outbound(links, self.raft.heartbeat_s / 2, driver.clock)
+        self.full_disks = FullDisks(self.node, self.disk, self.machine, links.send)
         self.requests = self.requests_type(
             *(self.node, driver, links.send, self.wake),
             refusal=self._refusal,
             why_no_leader=lambda: self.status_reporter.why_no_leader(),
+            full_disks=self.full_disks.explanation,
         )
         self._make_members()
         self._make_transfers()
@@ -156,6 +159,7 @@ class ReplicaCore:
             self.positions,
             self.links,
             self._ticker.is_overloaded,
+            self.full_disks.explanation,
         )
         self.quorum_log = QuorumLog(node.has_quorum, self.status_reporter.why_no_leader)
         self.compactor = self.compactor_type(
@@ -238,6 +242,7 @@ class ReplicaCore:
 
     def peer_up(self, peer: str) -> None:
         self.positions.peer_up(peer)
+        self.full_disks.forget(peer)
         self.node.peer_up(peer)
         self.addresses.share(peer)
         self.requests.expect_leader(self._driver.clock())
@@ -248,6 +253,7 @@ class ReplicaCore:
         self.node.peer_down(peer)
         self.transfers.peer_down(peer)
         self.positions.peer_down(peer)
+        self.full_disks.forget(peer)
         self.wake()
 
     def frame(self, peer: str, value: Value) -> None:
@@ -280,9 +286,9 @@ class ReplicaCore:
         else:
             raise FrameError("neither a Raft message nor a named frame")
 
-    def _parts(self) -> tuple[Requests, Transfers, Admin, Rejoin]:
+    def _parts(self) -> tuple[Requests, Transfers, Admin, Rejoin, FullDisks]:
         """The handlers of named frames, the most frequent first."""
-        return self.requests, self.transfers, self.admin, self.rejoin
+        return self.requests, self.transfers, self.admin, self.rejoin, self.full_disks
 
     def batch_end(self) -> None:
         """Schedule the disk write, commit or iteration that the just-delivered frames require, if any.
@@ -409,6 +415,7 @@ class ReplicaCore:
             for part in (self.compactor, self.transfers, self.rejoin, self.membership, self.quorum_log):
                 part.tick(now)
             self.purging.tick(now)
+            self.full_disks.tick(now, self.addresses.known)
 
     def _iterate(self) -> None:
         now = self._driver.clock()
@@ -490,4 +497,4 @@ class ReplicaCore:
             return "this replica is no longer the leader"
         if self.node.transferring:
             return f"leadership is being transferred to {self.node.transferring}"
-        return ""
+        return self.full_disks.without_quorum()

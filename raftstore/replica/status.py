@@ -35,6 +35,7 @@ class StatusReporter:
         positions: Positions,
         links: Links,
         is_overloaded: Callable[[], bool],
+        full_disks: Callable[[], str],
     ) -> None:
         self._storage = storage
         self._node = node
@@ -44,6 +45,7 @@ class StatusReporter:
         self._positions = positions
         self._links = links
         self._is_overloaded = is_overloaded
+        self._full_disks = full_disks
 
     def status(self, now: float) -> Status:
         """Return the replica's Raft state, members and disk health.
@@ -85,6 +87,8 @@ class StatusReporter:
                 f"no quorum: of the voters {', '.join(node.voters)}, {reachable} can be "
                 f"reached; try {others}, which may have one"
             )
+        if full_disks := self._full_disks():
+            return full_disks
         if node.leader is not None and self._is_overloaded():
             return f"{me} {OVERLOADED}"
         if node.is_leader:

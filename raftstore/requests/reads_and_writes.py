@@ -35,6 +35,7 @@ class Requests:
         wake: Schedules the replica's next iteration.
         refusal: Returns why nothing may be written here now, or "".
         why_no_leader: Returns the reason to report to clients whose requests have timed out.
+        full_disks: Returns which full disks explain a failed write, or "".
     """
 
     def __init__(
@@ -46,12 +47,14 @@ class Requests:
         *,
         refusal: Callable[[], str],
         why_no_leader: Callable[[], str],
+        full_disks: Callable[[], str],
     ) -> None:
         self._node = node
         self._driver = driver
         self._send = send
         self._wake = wake
         self._why_no_leader = why_no_leader
+        self._full_disks = full_disks
         self._ended = False
         self._prefix = f"{node.id}-{driver.rng.getrandbits(48):012x}"
         self._named = 0
@@ -166,12 +169,24 @@ class Requests:
     def _decided(self, result: Outcome | StoreError, deadline: float, on_done: OnOutcome) -> None:
         """Report an outcome once this replica has applied it."""
         if isinstance(result, StoreError):
-            on_done(result)
+            on_done(self._explained(result))
             return
         late = f"the write is committed at index {result.index}, but this replica has not applied it yet"
         self._waits.add(
-            result.index, deadline, lambda applied: on_done(result if applied else UnknownOutcome(late))
+            result.index, deadline, lambda applied: on_done(result if applied else self._late(late))
         )
+
+    def _explained(self, error: StoreError) -> StoreError:
+        """Return the error of a write. If disks are full, they are the reason, and not a leader that seems slow."""
+        if not (full_disks := self._full_disks()):
+            return error
+        if isinstance(error, UnknownOutcome):
+            return UnknownOutcome(f"the write is not committed yet: {full_disks}")
+        is_routed = isinstance(error, Unavailable) and error.leader is not None
+        return Unavailable(full_disks) if is_routed else error
+
+    def _late(self, reason: str) -> UnknownOutcome:
+        return UnknownOutcome(": ".join(filter(None, (reason, self._full_disks()))))
 
     def _ask_index(self, number: int, deadline: float) -> None:
         """Request a read index from the Raft node, unless the read has already completed or timed out.
@@ -186,7 +201,7 @@ class Requests:
         if index is None:
             self._driver.later(READ_RETRY_S, partial(self._ask_index, number, deadline))
             return
-        late = Unavailable(f"this replica has not applied index {index} in time")
+        late = Unavailable(self._full_disks() or f"this replica has not applied index {index} in time")
         self._waits.add(index, deadline, lambda ok: self._reads.answer(number, index if ok else late))
 
     def _forward(self, request: Request) -> None:
