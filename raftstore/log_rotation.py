@@ -15,7 +15,7 @@ SIGNALS = (signal.SIGHUP, signal.SIGUSR1)
 
 @contextlib.contextmanager
 def ignoring_signals() -> Iterator[None]:
-    """In the block, the signals of logrotate end neither this process nor the children that it starts."""
+    """In the block, the signals of logrotate do not end this process."""
     is_main = threading.current_thread() is threading.main_thread()
     with contextlib.ExitStack() as former:
         for number in SIGNALS if is_main else ():

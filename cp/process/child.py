@@ -21,6 +21,7 @@ from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
 from cp.process.supervisor import ChildSettings
 from cp.runtime.settings.ports import Unusable
+from raftstore import log_rotation
 from raftstore.errors import StoreError
 
 log = logging.getLogger(__name__)
@@ -111,4 +112,5 @@ async def _stop_at_end_of_input(stop: asyncio.Event) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    with log_rotation.ignoring_signals():
+        sys.exit(main(sys.argv[1]))

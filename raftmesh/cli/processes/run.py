@@ -39,6 +39,7 @@ from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import group
 from raftmesh.cli.parameters import PATH, exclusive, flag, pass_flags
+from raftstore import log_rotation
 from raftstore.errors import StoreError
 from raftstore.membership.addresses import is_anywhere
 from raftstore.net.certificates import check_node
@@ -148,6 +149,7 @@ def cp() -> None:
 @pass_flags(JoinFlags)
 def run(flags: JoinFlags, config: Path | None, log_level: str | None, recover_from_peers: bool) -> int:
     """Run one replica of the control plane."""
+    click.get_current_context().with_resource(log_rotation.ignoring_signals())
     exclusive({"--join": flags.token, "--join-token-file": flags.token_file})
     environ = dict(os.environ) | flags.cluster_variables()
     if log_level:
