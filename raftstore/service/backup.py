@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from raftstore import limits
 from raftstore.driver.asyncio_driver import paced
-from raftstore.errors import DiskFailed, WrongDataDir
+from raftstore.errors import DiskFailed, Unavailable, WrongDataDir
 from raftstore.log.data_directory import DataDir
 from raftstore.log.disk import disk_error
 from raftstore.private_files import private_file
@@ -36,16 +36,27 @@ if TYPE_CHECKING:
 _READ_BYTES = 1 << 20
 
 
-async def stream(replica: Replica) -> AsyncIterator[bytes]:
+async def stream(
+    replica: Replica, *, is_stale: bool = False, additions: Iterable[Record] = ()
+) -> AsyncIterator[bytes]:
     """Yield the chunks of a backup of a running replica, with all writes that were acknowledged before the call.
 
     The backup reads an immutable state, so later writes neither wait for it nor appear in it.
 
+    Args:
+        is_stale: Copy what this replica has applied, without a quorum. Acknowledged writes may then be missing.
+        additions: Further records for the backup.
+
     Raises:
-        Unavailable: The replica cannot reach a leader with a quorum.
+        Unavailable: The replica cannot reach a leader with a quorum, or has no data for a stale copy.
     """
-    await replica.read_index()
+    if not is_stale:
+        await replica.read_index()
     node, state = replica.core.node, _without_members(replica.core.machine.state)
+    if is_stale and not state.records:
+        raise Unavailable(f"{node.id} has no data yet; use another replica")
+    for record in additions:
+        state = replace(state, records=state.records.put(record))
     index = node.applied_index
     term = node.term_at(index) or state.term
     voters = node.voters_at(index)

@@ -31,6 +31,7 @@ from raftstore.types import (
     FeedItem,
     Key,
     Outcome,
+    Record,
     SnapshotEnd,
     SnapshotStart,
     TrailListing,
@@ -289,13 +290,16 @@ class SocketStore:
         """Make the replica write a snapshot and compact its log. Return the snapshot's log index."""
         return int(await self._ask(next(self._numbers), ("snapshot",), 300.0))
 
-    async def backup(self) -> AsyncIterator[bytes]:
+    async def backup(
+        self, *, is_stale: bool = False, additions: Sequence[Record] = ()
+    ) -> AsyncIterator[bytes]:
         """Yield the chunks of a backup of the whole store (raftstore/service/backup.py).
 
         Raises:
             Unavailable: The store cannot be reached or has no quorum, or the connection broke before the last chunk.
         """
-        async with aclosing(self._one_stream(("backup",))) as values:
+        request = ("backup", is_stale, tuple(map(codec.record_to_wire, additions)))
+        async with aclosing(self._one_stream(request)) as values:
             async for value in values:
                 match value:
                     case (int(), "chunk", bytes(chunk)):

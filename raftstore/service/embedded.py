@@ -14,7 +14,7 @@ from raftstore.port import Checksum, Status
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
 from raftstore.settings import BadConfig, StoreConfig
-from raftstore.types import FeedItem, Key, Outcome, TrailListing, TrailValues, Txn
+from raftstore.types import FeedItem, Key, Outcome, Record, TrailListing, TrailValues, Txn
 
 LEADER_WITHIN_S = 10.0
 
@@ -69,9 +69,9 @@ class EmbeddedStore:
     async def checksum(self) -> Checksum:
         return await self.replica.checksum()
 
-    def backup(self) -> AsyncIterator[bytes]:
+    def backup(self, *, is_stale: bool = False, additions: Sequence[Record] = ()) -> AsyncIterator[bytes]:
         """Yield the chunks of a backup of the whole store (raftstore/service/backup.py)."""
-        return stream(self.replica)
+        return stream(self.replica, is_stale=is_stale, additions=additions)
 
     async def status(self) -> Status:
         return await self.replica.status()

@@ -17,7 +17,7 @@ connection can then carry requests (left), whose responses (right) may come in a
 A request that fails gets (id, "error", name, message, details). Alternatively, a connection carries one stream:
 
     (id, "feed", after or None)    (id, "item", item) for each feed item, until either side closes the connection
-    (id, "backup")                 (id, "chunk", bytes) for each chunk, and then (id, "ok", "end")
+    (id, "backup", stale, records) (id, "chunk", bytes) for each chunk, and then (id, "ok", "end")
     (id, "queries")                (number, "query", bytes) for each worker's query, which needs an "answer" request
 
 Feed readers have no queues of their own: a slow reader only has a position in the shared feed, and the socket's buffer
@@ -49,7 +49,7 @@ from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
 from raftstore.service.wire import error_to_wire, status_to_wire
 from raftstore.state.digest import DIGEST_BYTES
-from raftstore.types import FeedItem, Key, Outcome
+from raftstore.types import FeedItem, Key, Outcome, Record
 
 log = logging.getLogger(__name__)
 
@@ -181,8 +181,8 @@ class Connection(asyncio.Protocol):
                 self._spawn(self._do(number, self._replica.admin.transfer(to)))
             case (int(number), "add", str(node_id), str(address), bool(voter), str(old)):
                 self._spawn(self._do(number, self._replica.admin.add(node_id, address, voter, old)))
-            case (int(number), "backup"):
-                self._spawn(self._backup(number))
+            case (int(number), "backup", bool(is_stale), tuple(records)):
+                self._spawn(self._backup(number, is_stale, [*map(codec.record_from_wire, records)]))
             case (int(number), "promote", str(node_id)):
                 self._spawn(self._do(number, self._replica.admin.promote(node_id)))
             case (int(number), "remove", str(node_id)):
@@ -238,9 +238,9 @@ class Connection(asyncio.Protocol):
         except StoreError as error:
             self._answer(number, error)
 
-    async def _backup(self, number: int) -> None:
+    async def _backup(self, number: int, is_stale: bool, additions: list[Record]) -> None:
         try:
-            async for chunk in stream(self._replica):
+            async for chunk in stream(self._replica, is_stale=is_stale, additions=additions):
                 await self._writable.wait()
                 if self._wire is None:
                     return

@@ -8,9 +8,10 @@ import signal
 import socket
 from pathlib import Path
 
+import aiohttp
 import pytest
 
-from chaos.commands import run
+from chaos.commands import CommandFailed, run
 from chaos.harness.clusters import API_PORT, DIAGNOSTICS_PORT, PROXY_PORT, Cluster, Replica
 from chaos.harness.mesh import MeshHarness
 from chaos.processes import preload
@@ -152,6 +153,53 @@ async def test_proxies_work_after_the_clock_of_the_first_start_was_corrected(har
     assert "never ago" not in report and "not valid before" not in report, report
     assert "behind the newest write" in report and "restart" not in report, report
     assert cluster.ca_path.read_bytes() == trusted
+
+
+async def test_a_survivor_without_a_quorum_gives_a_stale_copy_that_restores(harness: MeshHarness) -> None:
+    cluster = await harness.cluster()
+    survivor = cluster.replicas[0]
+    await cluster.put(mesh("known"))
+    await survivor.ask("GET", "/meshes?consistency=linearizable")
+    await survivor.stop()
+    await cluster.put(mesh("later"))
+    newer, copy = await cluster.backup(), harness.directory / "copy"
+    content = newer.read_bytes()
+    await cluster.kill()
+    await survivor.start(wait=False)
+    await eventually(survivor.status, "it serves")
+
+    with pytest.raises(CommandFailed, match=r"no quorum.* add --allow-stale"):
+        await cluster.raftmesh("backup", f"-o{copy}")
+    with pytest.raises(CommandFailed, match="may be newer than this stale copy"):
+        await cluster.raftmesh("backup", "--allow-stale", f"-o{newer}")
+    assert not copy.exists() and newer.read_bytes() == content
+    told = await cluster.raftmesh("backup", "--allow-stale", f"-o{copy}")
+    assert told.startswith(f"stale copy at index {(await survivor.status())['appliedIndex']}: ")
+    assert "its last write is of 20" in told and "later acknowledged writes may be missing" in told
+
+    await cluster.restore(copy)
+    await cluster.start()
+    assert await cluster.names("/meshes") == {"known"}
+    report = await cluster.raftmesh("backup", "--allow-stale", "--report=json", f"-o{copy}")
+    assert json.loads(report)["stale"] is False
+
+
+async def test_a_stale_copy_has_the_certificate_that_proxies_trust(harness: MeshHarness) -> None:
+    cluster = await harness.cluster(size=1, settings={"workers": 2}, start=False)
+    (replica,) = cluster.replicas
+    del replica.settings["general"]
+    await cluster.start()
+    trusted, copy = replica.data_dir / "tls" / "server.pem", harness.directory / "copy"
+    certificate = trusted.read_bytes()
+    async with (
+        aiohttp.ClientSession(headers=cluster.headers) as session,
+        session.get(f"{replica.url}/cluster/backup?stale=true") as response,
+    ):
+        copy.write_bytes(await response.read())
+    assert await doctor_says(cluster, "no backup is recorded")
+    await cluster.restore(copy)
+    await cluster.start()
+    assert trusted.read_bytes() == certificate
 
 
 def rotate(path: Path, number: int) -> None:

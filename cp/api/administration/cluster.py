@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from typing import Protocol, cast, runtime_checkable
 
@@ -18,10 +18,12 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_request
 from cp.api.requests.auth import while_authenticated
+from cp.api.requests.parameters import flag
 from cp.api.routing import Reply, read_body, route
 from cp.api.schemas import (
     describe_json,
     describe_media,
+    query,
     schema_of,
 )
 from cp.auth.rights import Right, Scope
@@ -34,6 +36,7 @@ from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.features import cluster_version
 from mesh.records import LAST_BACKUP
+from mesh.records.record import resource_of
 from mesh.transactions import put_of
 from raftmesh_api.cluster import (
     ADD_MEMBER,
@@ -52,7 +55,7 @@ from raftmesh_api.cluster import (
 )
 from raftstore.errors import StoreError, UnknownOutcome
 from raftstore.port import Operable
-from raftstore.types import Txn
+from raftstore.types import Record, Txn
 
 log = logging.getLogger(__name__)
 
@@ -66,7 +69,7 @@ _CHANGED = {
 class BackedUp(Protocol):
     """A store that can be backed up (raftstore.service.backup.stream)."""
 
-    def backup(self) -> AsyncIterator[bytes]: ...
+    def backup(self, *, is_stale: bool = False, additions: Sequence[Record] = ()) -> AsyncIterator[bytes]: ...
 
 
 @route(GET_CLUSTER, right=Right.READ, scope=Scope.SHARED, tag="cluster")
@@ -168,6 +171,13 @@ async def take_snapshot(context: Context) -> TakenSnapshot:
     "GET /cluster/backup",
     right=Right.OPERATE,
     tag="cluster",
+    parameters=[
+        query(
+            "stale",
+            {"type": "boolean"},
+            "copy this replica's state without a quorum; it may lack acknowledged writes",
+        )
+    ],
     responses={"200": describe_media("application/octet-stream", "the backup")},
 )
 async def download_backup(request: web.Request, context: Context) -> web.StreamResponse:
@@ -182,10 +192,13 @@ async def download_backup(request: web.Request, context: Context) -> web.StreamR
             "Method not Allowed",
             "the log is kept in memory only; set raft.dataDir to make backups possible",
         )
-    await _keep_certificate(context)
+    is_stale = flag(request, "stale", otherwise=False)
+    additions = await _certificate_records(context) if is_stale else []
+    if not is_stale:
+        await _keep_certificate(context)
     async with (
         while_authenticated(request, context),
-        aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks,
+        aclosing(cast(AsyncGenerator[bytes], store.backup(is_stale=is_stale, additions=additions))) as chunks,
     ):
         first = await anext(chunks)  # an error before the first chunk still gets an error response
         audit_request(request, "backup")
@@ -194,7 +207,8 @@ async def download_backup(request: web.Request, context: Context) -> web.StreamR
         await response.write(first)
         async for chunk in chunks:
             await response.write(chunk)
-    await _record_backup(context)
+    if not is_stale:  # the age of the last backup must keep growing
+        await _record_backup(context)
     await response.write_eof()
     return response
 
@@ -210,11 +224,27 @@ async def _record_backup(context: Context) -> None:
         log.warning("the backup is complete, but recording it for `raftmesh doctor` failed: %s", error)
 
 
-async def _keep_certificate(context: Context) -> None:
-    """Write the replica's self-signed certificate to the log, so that the backup contains it. Without a quorum, a
-    backup is made all the same."""
+async def _missing_certificate(context: Context) -> dict[str, str] | None:
+    """Return the document with the certificate that proxies trust, unless the log has it or does not need it."""
     document = await asyncio.to_thread(kept_certificate, context.config)
-    if document is None or context.live.view.get(document["type"], "", document["name"]) is not None:
+    return (
+        None
+        if document is None or context.live.view.get(document["type"], "", document["name"])
+        else document
+    )
+
+
+async def _certificate_records(context: Context) -> list[Record]:
+    """Return the records that add that certificate to a backup, for a replica that cannot write it to the log."""
+    if (document := await _missing_certificate(context)) is None:
+        return []
+    put, now_ms = put_of(resource_of(document)), int(context.live.clock.now() * 1000)
+    return [Record(put.key, context.store.stored(put.key, put.value), context.live.index, now_ms, now_ms)]
+
+
+async def _keep_certificate(context: Context) -> None:
+    """Write the certificate that proxies trust to the log, so that the backup contains it. A failure is only logged."""
+    if (document := await _missing_certificate(context)) is None:
         return
     try:
         origin = Origin(actor=ACTOR, cause="a backup contains the certificate that proxies trust")

@@ -171,20 +171,21 @@ class EncryptedStore:
             await self.reach(outcome.index)
 
     def _encrypted(self, write: Write) -> Write:
-        return Put(write.key, self._stored(write.key, write.value)) if isinstance(write, Put) else write
+        return Put(write.key, self.stored(write.key, write.value)) if isinstance(write, Put) else write
 
     def _encrypted_masks(self, audit: Audit) -> Audit:
         masks = (
             replace(
                 mask,
-                before=mask.before and self._stored(mask.key, mask.before),
-                after=mask.after and self._stored(mask.key, mask.after),
+                before=mask.before and self.stored(mask.key, mask.before),
+                after=mask.after and self.stored(mask.key, mask.after),
             )
             for mask in audit.masks
         )
         return replace(audit, masks=tuple(masks))
 
-    def _stored(self, key: Key, value: bytes) -> bytes:
+    def stored(self, key: Key, value: bytes) -> bytes:
+        """Return a value as it is stored: encrypted, if it is sensitive and encryption is on."""
         keyring = self.inventory.keyring
         if keyring is None or not is_sensitive(key, value):
             return value
