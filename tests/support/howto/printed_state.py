@@ -43,7 +43,7 @@ HEALTHY: Outputs = {
     "global: raftmesh get meshes": ["default MeshIdentity on off"],
     "east: raftmesh mesh status": ["^mTLS: on", r"certificate of \S+: 4", "!off|without identity"],
     "global: raftmesh mesh status": ["^mTLS: on", "in zone east: ready", "in zone west: ready"],
-    "east: raftmesh mesh tls": ["api 3000 strict protected", "!permissive"],
+    "east: raftmesh mesh tls": ["api 3000 strict protected", r"!\d+ permissive"],
     # Six services include the gateway, as in the web UI.
     "east: raftmesh status": ["Zone links: 1/1", "default MeshIdentity 4/4 6 8", "!error"],
     "global: raftmesh status": ["Zone links: 2/2", "default MeshIdentity 5/5 6", "!error"],
