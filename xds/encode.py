@@ -18,9 +18,11 @@ from functools import cached_property, lru_cache
 from hashlib import blake2b
 from typing import Any
 
+import msgspec
+
 from mesh.work import spend
 from xds.proto import msg, serialize, struct
-from xds.types import ENDPOINT, VARIANT_MARK, Encoded, SplitListener
+from xds.types import ENDPOINT, ROUTING_MARK, VARIANT_MARK, Encoded, SplitListener
 
 LB_METADATA = "envoy.lb"
 SOCKET_METADATA = "envoy.transport_socket_match"
@@ -273,22 +275,33 @@ def _locality_tail(weight: int | None, priority: int) -> bytes:
     return serialize(msg("envoy.config.endpoint.v3.LocalityLbEndpoints")(**fields))
 
 
+def routing_hash(*decisions: object) -> str:
+    """Return the hash of these values for the version of an assignment (see ROUTING_MARK); "" if all are empty."""
+    return version_of(msgspec.json.encode(decisions, order="deterministic")) if any(decisions) else ""
+
+
+def routing_of(version: str) -> str:
+    """Return the hash of the routing in the version of an assignment; "" if it has none."""
+    return version.partition(ROUTING_MARK)[2]
+
+
 def encode_assignment(
-    cluster_name: str, localities: Sequence[LocalityEndpoints], rest: bytes = b""
+    cluster_name: str, localities: Sequence[LocalityEndpoints], rest: bytes = b"", routing: str = ""
 ) -> Encoded:
     """Return the ClusterLoadAssignment of a cluster, spliced from the frames of its localities.
 
     Args:
         rest: The serialized fields after `endpoints` (policy), usually none.
+        routing: A result of `routing_hash`.
     """
     body = b"".join((field(1, cluster_name.encode()), *(part.frame for part in localities), rest))
-    return encode(ENDPOINT, cluster_name, body)
+    return _framed(ENDPOINT, cluster_name, body, version_of(body) + (routing and ROUTING_MARK + routing))
 
 
 def renamed_assignment(assignment: Encoded, cluster_name: str) -> Encoded:
     """Return an assignment of `encode_assignment` under another name."""
     rest = assignment.body.removeprefix(field(1, assignment.name.encode()))
-    return encode_assignment(cluster_name, (), rest)
+    return encode_assignment(cluster_name, (), rest, routing_of(assignment.version))
 
 
 @lru_cache(maxsize=4096)

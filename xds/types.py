@@ -31,6 +31,11 @@ VARIANT_MARK = "+"
 The part before it is the version of the plain resource: a cluster without health checks of unreachable endpoints, or a
 listener with the undivided limit of a MeshGlobalRateLimit. After a restore, only that part is compared.
 """
+ROUTING_MARK = "/"
+"""The separator in the version of an assignment, before the hash of its routing (xds/model/inputs/routing.py).
+
+A proxy presents only versions. By this part, a restored control plane tells replaced instances from a lost selector.
+"""
 
 
 class Encoded(NamedTuple):

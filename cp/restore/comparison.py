@@ -8,7 +8,7 @@ destinations that it has loaded on demand (ADR 169). This module does no I/O.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator, Set
+from collections.abc import Collection, Iterator, Mapping, Set
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -28,11 +28,23 @@ from xds.proto import msg
 from xds.protocol.blocking import Blocked
 from xds.protocol.session import Session
 from xds.protocol.sotw import SOME
-from xds.types import CHECKED, CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, Encoded, Snapshot
+from xds.types import (
+    CHECKED,
+    CLUSTER,
+    ENDPOINT,
+    FILTER,
+    LISTENER,
+    ROUTE,
+    ROUTING_MARK,
+    SECRET,
+    Encoded,
+    Snapshot,
+)
 
 # Changes are written to the log, and a proxy chooses the names of those that would be removed.
 CHANGES_MAX = 8
 NAME_CHARS_MAX = 120
+REROUTED = "rerouted"
 _CA_PREFIXES = ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
 _INBOUND_PREFIXES = ("inbound:", "self_inbound")
 # The xDS types in the order in which their differences are reported, the most serious first.
@@ -56,11 +68,17 @@ class Difference(NamedTuple):
         name: The resource's name, or SOME if a state-of-the-world stream does not reveal which resource differs.
         change: "added", "replaced" or "removed"; or "switched" for a cluster that only starts or stops health-checking
             the endpoints that have lost contact with the control plane, and for another share of the same rate limit.
+            REROUTED is for endpoints that differ because of what users wrote, and not only in the instances that run.
     """
 
     type_url: str
     name: str
     change: str
+
+    @property
+    def needs_confirmation(self) -> bool:
+        """Whether it may undo what a user wrote after the backup, unlike a difference in the instances that run."""
+        return self.type_url != ENDPOINT or self.change == REROUTED
 
     def __str__(self) -> str:
         type_name = _TYPE_NAMES[self.type_url]
@@ -69,6 +87,8 @@ class Difference(NamedTuple):
             subject = f"the trusted CA ({subject})"
         elif self.type_url in (LISTENER, FILTER, ROUTE) and self.name.startswith(_INBOUND_PREFIXES):
             subject += " (permissions, mTLS and other inbound policies)"
+        elif self.change == REROUTED:
+            subject += " (selectors, Dataplanes, drains or load balancing)"
         return f"{subject} would be {self.change}"
 
 
@@ -89,6 +109,9 @@ def differences(
         if changes is None:
             # The proxy's request for this type may be on its way. Assuming equality would release it too early.
             changes = dict.fromkeys(_expected_subscriptions(session, type_url, snapshot), "added")
+        elif type_url == ENDPOINT and changes:
+            result += _assignment_differences(changes, session, snapshot, unloaded)
+            continue
         for name, change in sorted(changes.items()):
             is_own_certificate = type_url == SECRET and name in certificates
             if is_own_certificate or (type_url, name) in _ADMIN:
@@ -100,6 +123,24 @@ def differences(
             if not _is_from_on_demand_loading(difference, session, snapshot, unloaded):
                 result.append(difference)
     return result
+
+
+def _assignment_differences(
+    changes: Mapping[str, str], session: Session, snapshot: Snapshot, unloaded: Set[str]
+) -> Iterator[Difference]:
+    """Yield the differences of EDS assignments. One that has the same content under another routing is none."""
+    versions, rerouted = session.versions(ENDPOINT), session.rerouted()
+    for name, change in sorted(changes.items()):
+        served = snapshot.get(ENDPOINT, {}).get(name)
+        if served is not None and _content_of(served.version) == _content_of(versions.get(name, "")):
+            continue
+        difference = Difference(ENDPOINT, name, REROUTED if name in rerouted else change)
+        if not _is_from_on_demand_loading(difference, session, snapshot, unloaded):
+            yield difference
+
+
+def _content_of(version: str) -> str:
+    return version.partition(ROUTING_MARK)[0]
 
 
 def _is_from_pending_denial(difference: Difference, session: Session, snapshot: Snapshot) -> bool:
@@ -214,12 +255,12 @@ def describe_changes(
 def _confirmation_id(differences: list[Difference], session: Session) -> str:
     """Hash the resource versions that a proxy would lose, so that one confirmation covers all proxies in that state."""
     # Endpoints change while proxies reconnect, which must not invalidate the confirmation of other changes.
-    decisive = [difference for difference in differences if difference.type_url != ENDPOINT] or differences
+    decisive = [difference for difference in differences if difference.needs_confirmation] or differences
     type_urls = {difference.type_url for difference in decisive}
     versions = {type_url: session.versions(type_url) for type_url in type_urls}
     lost = [(type_url, name, change, versions[type_url].get(name, "")) for type_url, name, change in decisive]
     # A state-of-the-world client does not reveal which resources differ, so it must not share a confirmation.
     node = session.status.node
-    is_opaque = any(difference.name == SOME for difference in differences)
+    is_opaque = any(name == SOME or (change == REROUTED and not version) for _, name, change, version in lost)
     node_id = node.id if node and is_opaque else ""
     return hashlib.sha256(repr((node_id, lost)).encode()).hexdigest()[:12]

@@ -3,12 +3,13 @@
 | the proxy | is sent | until |
 |---|---|---|
 | has a different configuration | its certificates and safe endpoints, if it trusts the same CAs | it is equal |
-| differs only in endpoints | everything except those endpoints and their clusters | they are equal or safe |
+| differs only in instances | everything except those endpoints and their clusters | they are equal or safe |
 | has no configuration yet | nothing | the running proxies agree with the restored state |
 
 An operator can also release a proxy by confirming its changes. Endpoints are *safe* once proxies have had time to
 reconnect, and requests would only go to those that did. A cluster that only starts or stops health-checking unreachable
-endpoints (ADR 65) counts as a difference in endpoints. This module does no I/O.
+endpoints (ADR 65) counts as a difference in instances. Endpoints that differ in their routing, such as a selector or a
+drain, are a different configuration (xds/model/inputs/routing.py). This module does no I/O.
 """
 
 from __future__ import annotations
@@ -171,13 +172,18 @@ class RunningProxy:
             # A resource that was equal or safe once has caught up, so its later changes are new and must be sent.
             return self._hold_endpoints(unsafe & self._assignments, snapshot)
 
-        changed_types = {difference.type_url for difference in changes}
-        if changed_types - {ENDPOINT}:
+        # Until the proxy has presented its assignments, any of them may turn out to be rerouted.
+        is_presented = self._session.has(ENDPOINT, "") is not None
+        lost = [difference for difference in changes if difference.needs_confirmation]
+        rerouted = {name.removesuffix(CHECKED) for type_url, name, _ in lost if type_url == ENDPOINT}
+        if not is_presented:
+            safe, unsafe = set(), safe | unsafe
+        if lost:
             # If the trusted CAs differ, the proxy's peers would reject a certificate from the restored CA.
-            renews = SECRET not in changed_types
-            self._exempt = _exempt_resources(certificates, safe) if renews else set()
+            renews = all(difference.type_url != SECRET for difference in lost)
+            self._exempt = _exempt_resources(certificates, safe - rerouted) if renews else set()
             return describe_changes(HoldReason.DIFFERS, changes, self._session, renews=renews)
-        if unsafe and Difference(CLUSTER, SOME, "switched") in all_differences:
+        if unsafe and (not is_presented or Difference(CLUSTER, SOME, "switched") in all_differences):
             # Single clusters cannot be withheld from a state-of-the-world client: it deletes those that a response
             # omits, and we cannot repeat the version that it has.
             self._exempt = _exempt_resources(certificates, safe)

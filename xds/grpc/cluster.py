@@ -7,7 +7,14 @@ from typing import Any
 
 from mesh.work import spend
 from xds import proto
-from xds.encode import LocalityEndpoints, empty_assignment, encode, encode_assignment, socket_endpoint_frame
+from xds.encode import (
+    LocalityEndpoints,
+    empty_assignment,
+    encode,
+    encode_assignment,
+    routing_of,
+    socket_endpoint_frame,
+)
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster
@@ -108,7 +115,7 @@ def client_assignment(ctx: Context, of_sidecar: Query) -> Encoded:
         scale = 1
     ranks = {priority: rank for rank, priority in enumerate(sorted({group.priority for group in localities}))}
     parts = [part for locality in localities for part in _weighted(locality, ranks[locality.priority], scale)]
-    return encode_assignment(encoded.name.removesuffix(CHECKED), parts)
+    return encode_assignment(encoded.name.removesuffix(CHECKED), parts, routing=routing_of(encoded.version))
 
 
 def _serving(locality: Any) -> list[Any]:

@@ -39,6 +39,7 @@ from mesh.redaction import without_keys
 from xds.demand_requests import OnDemandRequest
 from xds.ecds.retries import as_new_attempt
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery
+from xds.encode import routing_of
 from xds.limits import (
     ERROR_CHARS_MAX,
     REQUEST_BYTES_MAX,
@@ -52,7 +53,7 @@ from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.rejections import sharing_unopened_file
 from xds.protocol.renamed_certificates import has_all_secrets, has_rejections, under_former_names
 from xds.protocol.status import StreamStatus
-from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
+from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription, counterpart
 from xds.protocol.waits import Waits
 from xds.protocol.watermarks import Watermarks
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, SECRET, Delta, Encoded, Snapshot
@@ -231,6 +232,26 @@ class Session(ABC):
         if subscription is None or not subscription.started:
             return None
         return subscription.differences(self._resources(type_url))
+
+    def rerouted(self) -> set[str]:
+        """Return the client's assignments whose routing differs from that in the snapshot (see ROUTING_MARK)."""
+        subscription = self._subscriptions.get(ENDPOINT)
+        return {
+            name
+            for name, served in self._served_assignments().items()
+            if subscription is not None
+            and (version := subscription.has.get(name, UNKNOWN)) != UNKNOWN
+            and routing_of(version) != routing_of(served.version)
+        }
+
+    def _served_assignments(self) -> dict[str, Encoded]:
+        """Return the snapshot's assignment for each subscribed name, with or without health checks."""
+        subscription, resources = self._subscriptions.get(ENDPOINT), self._resources(ENDPOINT)
+        return {
+            name: served
+            for name in (subscription.names if subscription is not None else ())
+            if (served := resources.get(name) or resources.get(counterpart(name))) is not None
+        }
 
     def deadline(self) -> float | None:
         """Return the time at which to call `tick`; None if nothing is held back."""

@@ -9,14 +9,16 @@ although each response is complete.
 `version_info` is a hash of the names and versions in the response: a client that reconnects to
 any replica with the current state is sent nothing. Once the session has an epoch, "@" and more follow: for clusters the
 epoch, and for a few resources of another type the beginnings of their versions, which are compared one by one.
+For assignments, the hashes of their routing follow, in at most LISTED_MAX groups.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from xds.encode import sotw_response, version_of
+from xds.encode import routing_of, sotw_response, version_of
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.rejections import named_in
@@ -30,7 +32,7 @@ from xds.protocol.subscription import (
     change_of,
     without_variant,
 )
-from xds.types import CLUSTER, LISTENER, SECRET, VARIANT_MARK, Encoded
+from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, ROUTING_MARK, SECRET, VARIANT_MARK, Encoded
 
 # Types whose responses are complete: what they leave out is removed.
 COMPLETE_TYPES = frozenset((CLUSTER, LISTENER))
@@ -67,6 +69,19 @@ class SotwSession(Session):
             if subscription.has.get(name, UNKNOWN) == UNKNOWN:
                 subscription.has[name] = known.get(name, UNKNOWN)
         return super().differences(type_url)
+
+    def rerouted(self) -> set[str]:
+        served = self._served_assignments()
+        if not served or not self._presented.get(ENDPOINT):
+            return super().rerouted()
+        groups = {
+            part.partition(ROUTING_MARK)[0] for part in self._presented_routing() ^ _routing_parts(served)
+        }
+        return {name for name in served if _group_of(name) in groups}
+
+    def _presented_routing(self) -> set[str]:
+        listed = self._presented.get(ENDPOINT, "").partition(EPOCH_MARK)[2]
+        return {part for part in listed.split(".") if ROUTING_MARK in part}
 
     def _parse(self, data: bytes) -> Any:
         try:
@@ -143,10 +158,14 @@ class SotwSession(Session):
         version = state_version(state) + self.watermarks.suffix()
         if self._epoch and type_url == CLUSTER:
             return version + EPOCH_MARK + self._epoch
-        if self._epoch and type_url != LISTENER and (type_url == SECRET or len(state) <= LISTED_MAX):
-            parts = (resource.version[:LISTED_CHARS] for resource in state.values())
-            return version + EPOCH_MARK + ".".join(parts)
-        return version
+        if not self._epoch or type_url == LISTENER:
+            return version
+        is_listed = type_url == SECRET or len(state) <= LISTED_MAX
+        parts = [resource.version[:LISTED_CHARS] for resource in state.values()] if is_listed else []
+        if type_url == ENDPOINT:
+            # The state lacks the assignments that are withheld, which the client keeps.
+            parts += sorted(_routing_parts(state) if self._is_withheld is None else self._presented_routing())
+        return version + EPOCH_MARK + ".".join(parts) if is_listed or parts else version
 
     def _carried(self, subscription: Subscription) -> dict[str, Encoded]:
         """Return the rejected resources that responses must still include.
@@ -177,6 +196,22 @@ class SotwSession(Session):
         self._sent[subscription.type_url] = {
             nonce: state for nonce, state in sent.items() if nonce in in_flight
         }
+
+
+def _group_of(assignment: str) -> str:
+    return str(zlib.crc32(assignment.removesuffix(CHECKED).encode()) % LISTED_MAX)
+
+
+def _routing_parts(assignments: Mapping[str, Encoded]) -> set[str]:
+    """Return "GROUP/HASH" for each group in which an assignment has a routing."""
+    groups: dict[str, set[str]] = {}
+    for name, assignment in assignments.items():
+        if routing := routing_of(assignment.version):
+            groups.setdefault(_group_of(name), set()).add(f"{name.removesuffix(CHECKED)} {routing}")
+    return {
+        group + ROUTING_MARK + version_of(" ".join(sorted(entries)).encode())[:LISTED_CHARS]
+        for group, entries in groups.items()
+    }
 
 
 def state_version(resources: Mapping[str, Encoded]) -> str:

@@ -37,10 +37,15 @@ BACKUP_OVERPROVISIONING = 200
 BACKUP_SUB_ZONE = "unready"
 
 
-def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
+def locality_assignment(
+    cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality, routing: str = ""
+) -> Encoded:
     """Return a cluster's load assignment, prioritized for clients in one locality.
 
     It is named after the cluster, with the suffix CHECKED if the clients must health-check unreachable endpoints.
+
+    Args:
+        routing: The hash of what users have decided about these endpoints (xds/model/inputs/routing.py).
     """
     candidates = tuple(endpoints)
     endpoints = merge_addresses(weigh_subsets(preferred_endpoints(candidates), place))
@@ -49,19 +54,19 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
     localities = localities_of((endpoint for endpoint in endpoints if not endpoint.unreachable), place)
     unreachable = localities_of((endpoint for endpoint in endpoints if endpoint.unreachable), place)
     if not unreachable:
-        return _encode(cluster, localities, factor, backups)
+        return _encode(cluster, localities, factor, backups, routing)
     heard, total = _sizes(localities), _sizes([*localities, *unreachable])
     last_resort = _at_priority(max(heard) + 1, unreachable) if heard else unreachable
     if heard and place.ejects_by_default:
         last_resort = []  # each ejection would move traffic to these endpoints, which are probably dead
-    unchecked = _encode(cluster, [*localities, *last_resort], factor, backups)
+    unchecked = _encode(cluster, [*localities, *last_resort], factor, backups, routing)
     if not _needs_checks(heard, total, place):
         return unchecked
     # Unreachable endpoints that fail their checks must not cause a failover or panic mode, as they would not if
     # deleted.
     ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
     factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
-    checked = _encode(cluster + CHECKED, localities_of(endpoints, place), factor, backups)
+    checked = _encode(cluster + CHECKED, localities_of(endpoints, place), factor, backups, routing)
     return checked._replace(fallback=unchecked)
 
 
@@ -84,7 +89,11 @@ def _backups(
 
 
 def _encode(
-    name: str, localities: Sequence[LocalityEndpoints], factor: int | None, backups: Sequence[Endpoint]
+    name: str,
+    localities: Sequence[LocalityEndpoints],
+    factor: int | None,
+    backups: Sequence[Endpoint],
+    routing: str,
 ) -> Encoded:
     """Encode an assignment, with the backup endpoints below all others."""
     if backups:
@@ -100,7 +109,7 @@ def _encode(
             weight=1,
         )
         localities = [*localities, lowest]
-    return encode_assignment(name, localities, _policy(factor))
+    return encode_assignment(name, localities, _policy(factor), routing)
 
 
 def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from mesh.proxies.container_networks import NETWORK_TAG
 from mesh.resource import SERVICE_TAG
+from xds.encode import routing_hash
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
 from xds.envoy.resources.zone_failover import with_subset_tags
+from xds.model.inputs import routing
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.kubernetes_services import outside_endpoints, unmeshed_endpoints
@@ -34,7 +36,8 @@ def assignment(
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), version_split(ctx, mesh, service.name))
     if place.has_zone_subsets:
         endpoints = tuple(with_subset_tags(endpoints, place.zone))
-    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
+    routed = routing.of_client(place, routing.of_destination(ctx, kind, mesh, name, port, place.zone))
+    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place, routed)
 
 
 @derivation
@@ -43,7 +46,8 @@ def slot_assignment(
 ) -> Encoded:
     """Return the assignment in which a zone ingress selects a destination's instances by their slots."""
     endpoints = endpoints_behind_ingress(ctx, kind, mesh, name, port, zone)
-    return locality_assignment(cluster, endpoints, ClientLocality(zone))
+    routed = routing.of_destination(ctx, kind, mesh, name, port, zone)
+    return locality_assignment(cluster, endpoints, ClientLocality(zone), routed)
 
 
 @derivation
@@ -55,7 +59,9 @@ def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: st
 @derivation
 def outside_assignment(ctx: Context, cluster: str, record: str, place: ClientLocality) -> Encoded:
     """Return the assignment of a gateway's backend outside the mesh."""
-    return locality_assignment(cluster, outside_endpoints(ctx, record, place.zone), place)
+    return locality_assignment(
+        cluster, outside_endpoints(ctx, record, place.zone), place, routing.of_client(place, "")
+    )
 
 
 @derivation
@@ -67,7 +73,8 @@ def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place
     for service in place.unmeshed:
         split = tagged_split(ctx, mesh, dict(tags)[SERVICE_TAG])
         endpoints += in_subsets(unmeshed_endpoints(ctx, service), split)
-    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place)
+    routed = routing.of_client(place, routing_hash(routing.of_tags(ctx, mesh, tags), place.zone_first))
+    return locality_assignment(cluster, _in_networks(endpoints, place.networks), place, routed)
 
 
 def _in_networks(endpoints: tuple[Endpoint, ...], networks: tuple[str, ...]) -> tuple[Endpoint, ...]:

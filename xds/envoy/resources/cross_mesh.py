@@ -20,7 +20,7 @@ from xds.model import routes
 from xds.model.identity.server_identities import service_ids
 from xds.model.identity.spiffe import revoked_in
 from xds.model.identity.tls import Security, UpstreamTls
-from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs import policy_config, policy_sets, routing
 from xds.model.inputs.addresses.vips import cross_mesh_vips
 from xds.model.inputs.cross_mesh_listeners import (
     ALL_MESHES,
@@ -140,7 +140,8 @@ def _items(
 @derivation
 def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener, zone: str) -> Encoded:
     """Return the gateway proxies that serve a cross-mesh listener."""
-    return locality_assignment(cluster, cross_mesh_endpoints(ctx, target, zone), ClientLocality(zone))
+    routed = routing.of_gateway(ctx, target.mesh, target.gateway)
+    return locality_assignment(cluster, cross_mesh_endpoints(ctx, target, zone), ClientLocality(zone), routed)
 
 
 # --- the gateway's side --------------------------------------------------------------------------

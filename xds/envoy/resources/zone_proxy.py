@@ -32,7 +32,7 @@ from xds.envoy.resources.external_service import connection_attempts
 from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import permissions_by_sni
-from xds.model.inputs import policy_config
+from xds.model.inputs import policy_config, routing
 from xds.model.inputs.client import Client
 from xds.model.inputs.dataplanes import DataplaneFacts, ListenerFacts
 from xds.model.inputs.facts import (
@@ -242,7 +242,8 @@ def remote_assignment(
 ) -> Encoded:
     """Return the zone ingresses through which one port of a destination in other zones is reached."""
     endpoints = remote_endpoints(ctx, kind, mesh, name, port, zone)
-    return locality_assignment(cluster, endpoints, ClientLocality(zone))
+    routed = routing.of_destination(ctx, kind, mesh, name, port, zone)
+    return locality_assignment(cluster, endpoints, ClientLocality(zone), routed)
 
 
 # --- resources of a zone proxy --------------------------------------------------------------------

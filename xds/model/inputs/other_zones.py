@@ -316,11 +316,11 @@ def endpoints_for_zone(
     Args:
         cross_zone: Whether the clients have certificates, without which they cannot reach other zones.
     """
-    if kind == "MeshService" and _is_local(ctx, mesh, name, zone):
+    if kind == "MeshService" and is_in_zone(ctx, mesh, name, zone):
         return _local_endpoints(ctx, mesh, name, port)
     members = _members(ctx, kind, mesh, name)
     local = (
-        _local_endpoints(ctx, mesh, member, port) for member in members if _is_local(ctx, mesh, member, zone)
+        _local_endpoints(ctx, mesh, member, port) for member in members if is_in_zone(ctx, mesh, member, zone)
     )
     endpoints = list(itertools.chain.from_iterable(local))
     if cross_zone and zone:
@@ -389,19 +389,19 @@ def remote_slot_counts(
 @derivation
 def local_slot_count(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> int:
     """Return the number of slots that a destination has in this zone, including vacant ones."""
-    members = (member for member in _members(ctx, kind, mesh, name) if _is_local(ctx, mesh, member, zone))
+    members = (member for member in _members(ctx, kind, mesh, name) if is_in_zone(ctx, mesh, member, zone))
     return max((len(slot_table(ctx, mesh, member)) for member in members), default=0)
 
 
 @derivation
 def has_local_member(ctx: Context, mesh: str, name: str, zone: str) -> bool:
     """Return whether a MeshMultiZoneService selects a MeshService of this zone, healthy or not."""
-    return any(_is_local(ctx, mesh, member, zone) for member in multi_zone_members(ctx, mesh, name))
+    return any(is_in_zone(ctx, mesh, member, zone) for member in multi_zone_members(ctx, mesh, name))
 
 
 def local_split(ctx: Context, kind: str, mesh: str, name: str, zone: str) -> VersionSplit | None:
     """Return a version split of a destination's MeshServices in this zone, preferring one that needs weights."""
-    members = (member for member in _members(ctx, kind, mesh, name) if _is_local(ctx, mesh, member, zone))
+    members = (member for member in _members(ctx, kind, mesh, name) if is_in_zone(ctx, mesh, member, zone))
     splits = filter(None, (version_split(ctx, mesh, member) for member in members))
     return max(splits, key=lambda split: split.is_partial, default=None)
 
@@ -412,7 +412,7 @@ def endpoints_behind_ingress(
     """Return the local endpoints of one port of a destination, tagged with their slots."""
     endpoints: list[Endpoint] = []
     for member in _members(ctx, kind, mesh, name):
-        if _is_local(ctx, mesh, member, zone):
+        if is_in_zone(ctx, mesh, member, zone):
             endpoints += with_slot_tags(
                 _local_endpoints(ctx, mesh, member, port), slot_table(ctx, mesh, member)
             )
@@ -433,7 +433,8 @@ def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
     return tuple(by_address.values())
 
 
-def _is_local(ctx: Context, mesh: str, name: str, zone: str) -> bool:
+def is_in_zone(ctx: Context, mesh: str, name: str, zone: str) -> bool:
+    """Return whether a MeshService exists, and belongs to this zone."""
     facts = destination(ctx, "MeshService", mesh, name)
     return facts is not None and (facts.zone in ("", zone) or not zone)
 

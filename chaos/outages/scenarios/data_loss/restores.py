@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from chaos import builders
 from chaos.harness.clusters import POLL_S, Cluster
 from chaos.harness.mesh import HIDING_KINDS, MESH, STRICT_MTLS, Style
-from chaos.harness.proxies import Proxy
+from chaos.harness.proxies import Proxy, inbound_of
 from chaos.harness.traffic import request
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.rig import Rig
@@ -152,6 +152,73 @@ async def restore_after_a_replacement(rig: Rig) -> None:
         rig.check(await held(cluster) == {"web-1": "endpoints"}, f"held: {await held(cluster)}")
     await watch_until(rig, "nothing is held, without an operator", lambda: is_released(cluster))
     await traffic.served_by(await rig.proxy(cluster, "backend-3"))
+
+
+@scenario(NeverBackwards)
+async def restore_before_a_change_of_routing(rig: Rig) -> None:
+    """A backup lacks a new selector, a moved label and a drain. They stay in force, and a successor is followed."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    port, protocol = inbound_of("shop")
+
+    def service(name: str, selector: object) -> dict[str, object]:
+        ports = [{"port": port, "targetPort": port, "appProtocol": protocol}]
+        return {
+            "type": "MeshService",
+            "mesh": MESH,
+            "name": name,
+            "spec": {"selector": selector, "ports": ports},
+        }
+
+    async def route(color: str, primary: Proxy) -> None:
+        roles = {first: "replica", second: "replica", primary: "primary"}
+        labelled = (proxy.document | {"labels": {"role": role}} for proxy, role in roles.items())
+        await cluster.put(service("shop", {"dataplaneTags": {"color": color}}), *labelled)
+
+    first, second = await asyncio.gather(
+        rig.proxy(cluster, "backend-1", tags={"color": "blue"}),
+        rig.proxy(cluster, "backend-2", tags={"color": "green"}),
+    )
+    await cluster.put(service("primary", {"dataplaneLabels": {"matchLabels": {"role": "primary"}}}))
+    await route("blue", first)
+    kept, drained, former = await asyncio.gather(
+        *(rig.proxy(cluster, name) for name in ("cache-1", "cache-2", "stock-1"))
+    )
+    web = await rig.proxy(cluster, "web-1", calls=["shop", "primary", "cache", "stock"], start=False)
+    web.kuma_dp = os.environ.get("KUMA_DP", "")
+    await web.start()
+    backup = await cluster.backup()
+
+    async def servers(name: str) -> set[str]:
+        return {(await request(web, web.ports_of(name)[0])).served_by for _ in range(6)}
+
+    async def is_routed(stock: Proxy) -> bool:
+        expected = {"shop": second, "primary": second, "cache": kept, "stock": stock}
+        return all([await servers(name) == {proxy.name} for name, proxy in expected.items()])
+
+    await route("green", second)
+    await cluster.raftmesh("dp", "drain", drained.name)
+    await eventually(lambda: is_routed(former), "the changes are in force")
+    await cluster.restore(backup)
+    await cluster.start()
+    successor = await rig.proxy(cluster, "stock-2")
+    await former.stop()
+
+    async def is_followed() -> bool:
+        rig.check(await servers("shop") == {second.name}, "the former selector has returned")
+        rig.check(await servers("primary") == {second.name}, "the former label has returned")
+        rig.check(await servers("cache") == {kept.name}, "the drain has ended")
+        return await is_routed(successor)
+
+    await watch_until(rig, "the successor gets the calls", is_followed)
+    await rig.watch(2)
+    rig.check(await is_followed(), "the successor has lost its calls")
+    plan = await cluster.raftmesh("confirm", "--list")
+    rig.check("would be rerouted" in plan, f"the plan does not name the routing: {plan}")
+    await route("green", second)
+    await cluster.raftmesh("dp", "drain", drained.name)
+    await watch_until(rig, "nothing is held, without a confirmation", lambda: is_released(cluster))
+    rig.check(await is_routed(successor), "the routing has changed")
 
 
 @scenario(NeverBackwards)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.builders import MTLS, dataplane, mesh, mesh_service, mesh_trust, policy
 from chaos.fake_envoy import FakeEnvoy
@@ -16,11 +17,12 @@ from cp.restore.hold import TRUST_DELAY_S, NewProxy, Phase, RestoreState, Runnin
 from cp.restore.reconnections import ReconnectionTracker
 from dp.proxyless.cache import Cache, Client
 from dp.proxyless.messages import DeltaResponse, Request
-from mesh.kinds.observability.insights import HeldChanges
+from mesh.kinds.observability.insights import DataplaneInsight, HeldChanges
 from mesh.naming import TRUST_BUNDLE_SECRET
+from mesh.proxies.insights import THIS_VERSION, insight_key
 from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
 from mesh.proxies.types import PROXYLESS_FEATURE
-from mesh.resource import PROXYLESS, ResourceKey
+from mesh.resource import PROXYLESS, Resource, ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.xds.envoy.worlds import Json, node, view_of
@@ -60,10 +62,20 @@ def insight(name: str, *, connected: bool = True, held: str = "") -> Json:
     return {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [stream]}
 
 
+def with_registrations(view: View) -> View:
+    """The proxies named backend-N have registered themselves. Users have written all other Dataplanes."""
+    insights = []
+    for proxy in view.list("Dataplane"):
+        stored = view.get(*insight_key(proxy.key))
+        spec = replace(stored.spec if stored else DataplaneInsight(), registered_version=THIS_VERSION)
+        if proxy.name.startswith("backend-"):
+            insights.append(Resource(*insight_key(proxy.key), spec=spec))
+    return view.with_changes(view.index, [(each.key, each) for each in insights])[0]
+
+
 def derived(documents: Iterable[Json]) -> Snapshot:
-    snapshot = (
-        DerivedConfigSource(view_of(list(documents))).connect(node("web"), lambda deltas: None).snapshot()
-    )
+    view = with_registrations(view_of(list(documents)))
+    snapshot = DerivedConfigSource(view).connect(node("web"), lambda deltas: None).snapshot()
     assert snapshot is not None
     return snapshot
 
@@ -263,6 +275,123 @@ def test_sotw_cluster_updates_are_withheld_after_a_restore_until_a_backend_recon
     assert held is not None and held.reason == "endpoints"
     assert all(hold.is_withheld(CLUSTER, name) for name in before[CLUSTER])
     assert met(*gone(1, 2), backend(3), insight("backend-3")) is None
+
+
+# --- routing ---
+
+
+def instance(name: str, number: int, color: str = "blue", **more: Any) -> list[Json]:
+    """A connected instance of the service "backend"."""
+    labels = {"color": color}
+    document = dataplane(
+        name, service="backend", address=f"10.0.0.{number}", tags=labels, labels=labels, **more
+    )
+    return [document, insight(name)]
+
+
+def calling(kind: str, *documents: Json) -> list[Json]:
+    outbound = {"port": 2000, "backendRef": {"kind": kind, "name": "shop", "port": 80}}
+    web = dataplane("web", networking={"outbound": [outbound]})
+    return [mesh(meshServices={"mode": "Exclusive"}), web, *documents]
+
+
+def shop(color: str, name: str = "shop", by_label: bool = False) -> Json:
+    selector = {"dataplaneLabels": {"matchLabels": {"color": color}}}
+    service = mesh_service(name, selector=selector if by_label else {"dataplaneTags": {"color": color}})
+    return service | {"labels": {"color": color}}
+
+
+def multi_zone(color: str) -> Json:
+    selector = {"meshService": {"matchLabels": {"color": color}}}
+    return policy("MeshMultiZoneService", "shop", selector=selector, ports=[{"port": 80}])
+
+
+COLORS = [*instance("backend-1", 1), *instance("backend-2", 2, "green")]
+BOTH = [*COLORS, shop("blue", "old"), shop("green", "new")]
+DRAINED = [instance("backend-1", 1)[0], insight("backend-1") | {"drain": {"actor": "ada"}}]
+NOT_READY = {"inbound": [{"port": 80, "state": "NotReady", "tags": {"kuma.io/service": "backend"}}]}
+
+
+def affinity(key: str) -> Json:
+    default = {"localityAwareness": {"localZone": {"affinityTags": [{"key": key}]}}}
+    return policy(
+        "MeshLoadBalancingStrategy", "near", to=[{"targetRef": {"kind": "Mesh"}, "default": default}]
+    )
+
+
+def roles(primary: int) -> list[Json]:
+    written = (instance(f"db-{n}", n, "blue" if n == primary else "green") for n in (1, 2))
+    return calling("MeshService", shop("blue", by_label=True), *(each for pair in written for each in pair))
+
+
+# The backup, and the state when the cluster was lost.
+ROUTINGS = {
+    "selector": [calling("MeshService", *COLORS, shop(color)) for color in ("blue", "green")],
+    "multi-zone": [calling("MeshMultiZoneService", *BOTH, multi_zone(color)) for color in ("blue", "green")],
+    "labels": [roles(1), roles(2)],
+    "drain": [[*BASE, *COLORS], [*BASE, *DRAINED, *COLORS[2:]]],
+    "end of a drain": [[*BASE, *DRAINED, *COLORS[2:]], [*BASE, *COLORS]],
+    "state": [[*BASE, *COLORS, *instance("db-3", 3, networking=state)] for state in ({}, NOT_READY)],
+    "affinity": [
+        [mesh(), dataplane("web", tags={"color": "blue"}, networking=OUTBOUND), *COLORS, affinity(key)]
+        for key in ("rack", "color")
+    ],
+}
+
+
+@pytest.mark.parametrize("name", ROUTINGS)
+@pytest.mark.parametrize("added", [[], instance("backend-9", 9)], ids=["alone", "with a new instance"])
+def test_a_lost_change_of_routing_is_held_until_it_is_repeated_or_confirmed(
+    name: str, added: list[Json]
+) -> None:
+    backup, latest = ([*documents, *added] for documents in ROUTINGS[name])
+    proxy = Reconnected(ROUTINGS[name][1])
+    held = proxy.meets(backup)
+    assert held is not None and held.reason == "differs" and not proxy.envoy.received
+    assert all(change.endswith("would be rerouted") for change in held.changes)
+    assert Reconnected(ROUTINGS[name][1]).meets(backup, held.token) is None
+    assert proxy.meets(latest) is None
+
+
+def test_replaced_instances_are_followed_under_an_unchanged_selector() -> None:
+    proxy = Reconnected(calling("MeshService", shop("blue"), *instance("backend-1", 1)))
+    assert proxy.meets(calling("MeshService", shop("blue"), *instance("backend-3", 3))) is None
+    assert any(b"10.0.0.3" in body for body in proxy.envoy.resources[ENDPOINT].values())
+
+
+def test_equal_endpoints_are_not_held_because_of_another_routing() -> None:
+    proxy = Reconnected([*BASE, *instance("backend-1", 1)])
+    assert proxy.meets([*BASE, *instance("db-1", 1)], has_waited=False) is None
+
+
+def test_assignments_are_withheld_until_the_proxy_has_presented_them() -> None:
+    backup, latest = ROUTINGS["selector"]
+    proxy = Reconnected(latest)
+    proxy.session = DeltaSession()
+    proxy.hold = RunningProxy(WEB, proxy.session)
+    requests = proxy.envoy.hello()
+    exchange(proxy.session, proxy.envoy, [each for each in requests if ENDPOINT.encode() not in each])
+    assert proxy.meets(backup)
+    exchange(proxy.session, proxy.envoy, [each for each in requests if ENDPOINT.encode() in each])
+    held = proxy.meets(backup)
+    assert held is not None and held.reason == "differs" and not proxy.envoy.received
+
+
+@pytest.mark.parametrize("name", ["drain", "end of a drain"])
+def test_a_sotw_client_keeps_its_routing_and_follows_replaced_instances(name: str) -> None:
+    def met(documents: list[Json]) -> HeldChanges | None:
+        session, snapshot = sotw_stream(None, versions, "backend"), only_clusters(documents)
+        session.note(snapshot, ())
+        return RunningProxy(WEB, session).evaluate(snapshot, (), facts(documents))
+
+    def only_clusters(documents: list[Json]) -> Snapshot:
+        return {each: derived(documents)[each] for each in (CLUSTER, ENDPOINT)}
+
+    versions, (backup, latest) = dict[str, str](), ROUTINGS[name]
+    sotw_stream(only_clusters(latest), versions, "backend")
+    held = met(backup)
+    assert held is not None and held.reason == "differs"
+    assert met([*latest, *instance("backend-9", 9)]) is None
 
 
 def waits(name: str, *documents: Json) -> bool:
