@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-import msgspec
-
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.runtime.settings.federation import is_federated
@@ -21,11 +19,10 @@ from kds.rules.held_changes import Age
 from kds.rules.receiver import Refused
 from kube.source.graph import Graph, Source
 from kube.source.translation import Lifecycle
-from mesh.admission.admit import with_available_services, with_serving_kept
+from mesh.admission.maintained import with_maintained
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import encode_value
 from mesh.documents.ownership import SOURCE_KIND, is_from_kubernetes, without_source
-from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader
 from mesh.records import OUTSIDE_BACKEND, ZONE_REMOVAL
@@ -108,17 +105,8 @@ class FromKubernetes:
 
 
 def with_computed_fields(new: Resource, stored: Resource | None) -> Resource:
-    """Return the desired resource with the controller-written fields of the stored one, so an update preserves them.
-
-    These are the status, a MeshService's state and identities, and a zone ingress's services and `serving` label. A
-    resource that is not stored yet gets no status.
-    """
-    if stored is None:
-        return replace(new, status=None)
-    if MESH_SERVICE.owns(new):
-        computed = {"state": stored.spec.state, "identities": stored.spec.identities}
-        new = replace(new, spec=msgspec.structs.replace(new.spec, **computed))
-    return replace(with_serving_kept(with_available_services(new, stored), stored), status=stored.status)
+    """Return the desired resource with the maintained fields of the stored one. A new resource gets no status."""
+    return replace(new, status=None) if stored is None else with_maintained(new, stored)
 
 
 class Copies:

@@ -16,6 +16,7 @@ from mesh.admission import host_identities, kuma_versions, labels, sizes
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.inbound_state import with_probed_states
 from mesh.admission.labels import ControlPlane
+from mesh.admission.maintained import with_maintained
 from mesh.admission.validation import outbound_namespace_errors, validate
 from mesh.admission.zone_naming import in_named_zone
 from mesh.documents.codec import decode
@@ -23,13 +24,10 @@ from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
-from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
-from mesh.kinds.services.others import MESH_ZONE_ADDRESS
-from mesh.kinds.services.slots import slot_split_in, slot_table_in, with_slots
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
-from mesh.resource import INITIAL_IDENTITY, SERVING, ZONE_TAG, Resource
+from mesh.resource import INITIAL_IDENTITY, ZONE_TAG, Resource
 
 Step = Literal["request", "document", "resource"]
 
@@ -94,10 +92,10 @@ def admit_document(
     if (too_large := sizes.size_errors(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
         return AdmissionResult(faults=too_large)
     # Clients cannot set the status: the control plane observes it.
-    status = previous.status if previous is not None else None
-    resource = replace(complete(decoded, control_plane, previous), status=status)
-    if MESH.owns(resource) and resource.spec.compatibility is None:
-        resource = _with_kuma_version(resource, previous, control_plane)
+    resource = complete(replace(decoded, status=None), control_plane, previous)
+    if MESH.owns(resource) and previous is None and resource.spec.compatibility is None:
+        spec = msgspec.structs.replace(resource.spec, compatibility=control_plane.compatibility)
+        resource = replace(resource, spec=spec)
     if MESH.owns(resource) and previous is not None:
         resource = _with_protocol_selection(resource, previous, before)
     if DATAPLANE.owns(resource):
@@ -132,31 +130,20 @@ def admit_document(
 def complete(resource: Resource, control_plane: ControlPlane, stored: Resource | None = None) -> Resource:
     """Return the resource with the fields that the control plane itself sets.
 
-    These are labels, the zone name, the states of probed inbounds, an ingress's available services, and a mesh's
-    backend settings.
+    These are labels, the zone name, the states of probed inbounds, a mesh's backend settings, and what
+    controllers maintain (maintained.py).
 
     Args:
         stored: The resource that it replaces.
     """
     if control_plane.probes_services:
         resource = with_probed_states(resource, stored)
-    resource = with_available_services(with_backend_settings(resource), stored)
-    if control_plane.mode == "zone" and stored is not None and stored.zone in ("", control_plane.zone):
-        resource = with_serving_kept(resource, stored)
+    resource = with_backend_settings(resource)
+    if stored is not None:
+        resource = with_maintained(resource, stored)
     resource = replace(resource, labels=labels.inherit_labels(resource, stored, control_plane))
     labelled = replace(resource, labels=labels.compute_labels(resource, control_plane))
     return with_zone(labelled, control_plane.zone) if control_plane.mode == "zone" else labelled
-
-
-def _with_kuma_version(
-    mesh: Resource[Mesh], previous: Resource | None, control_plane: ControlPlane
-) -> Resource:
-    """Fill in a Mesh's Kuma version: the stored one, or the control plane's default for a new mesh.
-
-    A document without a version must not change it, because Kuma's clients drop the field.
-    """
-    version = control_plane.compatibility if previous is None else previous.spec.compatibility
-    return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=version))
 
 
 def _with_protocol_selection(mesh: Resource[Mesh], previous: Resource[Mesh], reader: Reader) -> Resource:
@@ -178,31 +165,6 @@ def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[Fi
     """Yield an error if the name would be too long on Global, which names a zone's resource `<zone>.<name>`."""
     if control_plane.federated and len(f"{control_plane.zone}.{resource.name}") >= NAME_CHARS_MAX:
         yield FieldError("name", "the length of the name must be shorter")
-
-
-def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
-    """Return a resource with the stored labels that tell other zones which proxies serve.
-
-    These are a MeshService's instance slots, and SERVING of a ZoneIngress or of a MeshZoneAddress that has not changed.
-    """
-    if resource.kind == "MeshService":
-        labels = with_slots(resource.labels, slot_table_in(stored.labels), slot_split_in(stored.labels))
-        return replace(resource, labels=labels)
-    keeps = ZONE_INGRESS.owns(resource) or (MESH_ZONE_ADDRESS.owns(resource) and resource.spec == stored.spec)
-    if not keeps or SERVING not in stored.labels:
-        return resource
-    return replace(resource, labels={**resource.labels, SERVING: stored.labels[SERVING]})
-
-
-def with_available_services(resource: Resource, stored: Resource | None) -> Resource:
-    """Keep the stored `availableServices` if a ZoneIngress lists none. Other resources are returned unchanged.
-
-    A proxy sends its document each time that it connects, without the services; other zones must not lose them then.
-    """
-    if not ZONE_INGRESS.owns(resource) or stored is None or resource.spec.available_services:
-        return resource
-    services = stored.spec.available_services
-    return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))
 
 
 def with_zone(resource: Resource, zone: str) -> Resource:

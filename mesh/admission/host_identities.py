@@ -63,12 +63,14 @@ def with_identity_service(
     """Return a Dataplane that is being written, with the label that keeps or chooses its identity if it needs one."""
     if IDENTITY_SERVICE in dataplane.labels or not has_choice(dataplane):
         return dataplane
-    # A user's document keeps Kuma's labels where the choice has no effect.
-    if not Feature.HOST_IDENTITIES.is_enabled(reader) or not (
-        is_registration or _is_used(reader, dataplane.mesh)
-    ):
+    if not Feature.HOST_IDENTITIES.is_enabled(reader):
         return dataplane
     chosen = identity_service(previous) if previous is not None else ""
+    is_labelled = previous is not None and IDENTITY_SERVICE in previous.labels
+    # A user's document keeps Kuma's labels where the choice has no effect, or is the same without a label.
+    is_needed = chosen != identity_service(dataplane) and _is_used(reader, dataplane.mesh)
+    if not (is_registration or is_labelled or is_needed):
+        return dataplane
     if chosen not in dataplane.spec.services:
         chosen = service_of_newcomer(reader, dataplane)
     return replace(dataplane, labels={**dataplane.labels, IDENTITY_SERVICE: chosen})

@@ -33,6 +33,7 @@ from cp.http_errors import Problem, bad_parameter, not_valid
 from cp.net.request_body import read_documents
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from cp.write.review import Reviewer, WriteRequest, write_resources
+from mesh.admission.maintained import differs_only_in_maintained
 from mesh.admission.mistakes import unknown_keys
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
@@ -123,9 +124,9 @@ async def read_operations(request: web.Request, context: Context, *, is_dry: boo
     if not (is_dry and context.config.on_kubernetes):
         operations = [replace(op, from_kubernetes=False) if op.from_kubernetes else op for op in operations]
     if since := request.query.get("ifUnchangedSince"):
-        await context.live.confirmed()  # a stale view would map a time to an earlier index
+        now = await context.live.confirmed()  # a stale view would map a time to an earlier index
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
-        operations = [_if_unchanged(operation, then) for operation in operations]
+        operations = [_if_unchanged(operation, then, now) for operation in operations]
     return operations
 
 
@@ -224,8 +225,11 @@ def _expect(version: Any, path: str, errors: list[FieldError]) -> Expect:
     return Expect(version=version) if version else Expect(absent=True)
 
 
-def _if_unchanged(operation: Operation, then: View) -> Operation:
-    """Make an operation conditional on its resource's version in an earlier view, unless it has a precondition."""
+def _if_unchanged(operation: Operation, then: View, now: View) -> Operation:
+    """Make an operation conditional on its resource's version in an earlier view, unless it has a precondition.
+
+    What only the control plane has changed since then, such as the state of a service, is no conflict.
+    """
     if operation.expect:
         return operation
     if isinstance(operation, DeleteOp):
@@ -235,7 +239,9 @@ def _if_unchanged(operation: Operation, then: View) -> Operation:
             key = decode(operation.document).key
         except BadRequest, Invalid:
             return operation  # the planner reports its errors
-    earlier = then.get(*key)
+    earlier, current = then.get(*key), now.get(*key)
+    if earlier and current and differs_only_in_maintained(earlier, current):
+        earlier = current
     return replace(operation, expect=Expect(version=earlier.version) if earlier else Expect(absent=True))
 
 

@@ -109,12 +109,12 @@ async def make_api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ApiFactory]
     async with AsyncExitStack() as stores, AsyncExitStack() as stack:
         session = await stack.enter_async_context(aiohttp.ClientSession())
 
-        async def make(store: MemoryStore | None = None, **environ: str) -> Api:
+        async def make(store: MemoryStore | None = None, generate: bool = False, **environ: str) -> Api:
             store = store or MemoryStore()
             if store.state.index == 0:  # so that the first write of a test has index 1
                 for each in (version_record(), resource(RESTORE_EPOCH.document(Epoch("first"), "0"))):
                     store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
-            worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
+            worker = Worker(load(None, ENVIRON | environ).config, store, generate=generate)
             stores.push_async_callback(store.close)
             stack.push_async_callback(worker.stop)
             await worker.start()
