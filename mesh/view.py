@@ -23,7 +23,7 @@ from mesh.indexes import INDEXES, entries
 from mesh.resource import Resource, ResourceKey
 from raftstore.persistent_map import Map
 
-__all__ = ["INDEXES", "Change", "Changes", "View"]
+__all__ = ["INDEXES", "Change", "Changes", "Unreadable", "View"]
 
 Change = tuple[ResourceKey, Resource | None]
 IndexKey = tuple[Any, ...]
@@ -54,6 +54,20 @@ class Changes(NamedTuple):
 
 
 _NO_CHANGES = Changes(frozenset(), frozenset())
+
+
+class Unreadable(NamedTuple):
+    """A record that this build cannot decode.
+
+    Attributes:
+        version: The log index at which the record was written.
+        reason: The decoder's error message.
+        substitute: What proxies get in its place (mesh/quarantine/unreadable.py).
+    """
+
+    version: int
+    reason: str
+    substitute: Resource | None = None
 
 
 class _Bucket:
@@ -159,9 +173,13 @@ _Listed = _Bucket | tuple[ResourceKey, ...]
 
 
 class View:
-    """An immutable snapshot of all resources at one Raft log index. Implements `mesh.reader.Reader`."""
+    """An immutable snapshot of all resources at one Raft log index. Implements `mesh.reader.Reader`.
 
-    __slots__ = ("__weakref__", "_entries", "_kinds", "_records", "index")
+    Attributes:
+        unreadable: The stored records that the view lacks, or has in an earlier version.
+    """
+
+    __slots__ = ("__weakref__", "_entries", "_kinds", "_records", "index", "unreadable")
 
     def __init__(
         self,
@@ -169,15 +187,17 @@ class View:
         records: Map[ResourceKey, Resource],
         kinds: Map[tuple[str, str | None], _Bucket],
         entries_by_key: Map[IndexKey, _Listed],
+        unreadable: Mapping[ResourceKey, Unreadable],
     ) -> None:
         self.index = index
+        self.unreadable = unreadable
         self._records = records
         self._kinds = kinds
         self._entries = entries_by_key
 
     @staticmethod
     def empty() -> View:
-        return View(0, Map(), Map(), Map())
+        return View(0, Map(), Map(), Map(), {})
 
     @staticmethod
     def of(resources: Iterable[Resource], index: int = 0) -> View:
@@ -283,7 +303,7 @@ class View:
         """
         real = self._differing(changes)
         if not real:
-            return View(index, self._records, self._kinds, self._entries), _NO_CHANGES
+            return View(index, self._records, self._kinds, self._entries, self.unreadable), _NO_CHANGES
         kinds: defaultdict[tuple[str, str | None], dict[Any, Any]] = defaultdict(dict)
         index_changes: _IndexChanges = defaultdict(dict)
         with self._records.mutate() as draft:
@@ -300,9 +320,15 @@ class View:
             _apply(self._kinds, kinds, _next_list),
             _apply(self._entries, index_changes, _next_listed),
         )
-        view = View(index, records, lists, indexes)
+        view = View(index, records, lists, indexes, self.unreadable)
         kind_keys = ((KIND, *bucket) for bucket in kinds)
         return view, Changes(frozenset(real), frozenset((*kind_keys, *index_changes)))
+
+    def with_unreadable(self, unreadable: Mapping[ResourceKey, Unreadable]) -> View:
+        """Return the same resources, with these unreadable records."""
+        if unreadable == self.unreadable:
+            return self
+        return View(self.index, self._records, self._kinds, self._entries, dict(unreadable))
 
     def _differing(
         self, changes: Iterable[Change]

@@ -1,7 +1,7 @@
 """Record the resources that block or break configuration generation in a worker, and resume halted meshes.
 
     a mesh is halted        find the resource, quarantine it, resume
-    a derivation fails      find the resource and report it, for as long as it fails
+    a derivation fails      find the resource and report it, for as long as it fails; quarantine it if it is invalid
     a generator fails       report its resource
     a resource has changed  delete the record about its earlier version
 
@@ -11,6 +11,7 @@ Every worker does this for itself; the first record about a resource counts for 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -27,6 +28,7 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Writes
+from mesh.admission.validation import stored_errors
 from mesh.documents.codec import encode_value
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS
@@ -223,7 +225,7 @@ class FailureController(Collector):
         """Find the resource that causes a derivation error, and return its failure record.
 
         If none is identified, the Mesh or a zone proxy is blamed. Return None if there is none of those, or if the
-        error is an exceeded work budget whose cause has now been quarantined.
+        cause has now been quarantined, because it exceeds a work budget or is invalid.
         """
         if FAILED_WITH not in error and await self._quarantine_one(mesh):
             return None
@@ -234,6 +236,11 @@ class FailureController(Collector):
             )
         except Inconclusive:
             offender = None
+        # An error alone quarantines nothing: a proxy could then remove a policy from its mesh by odd metadata.
+        if offender is not None and offender.resource.kind != "Mesh" and stored_errors(offender.resource):
+            with contextlib.suppress(Inconclusive):
+                await self._quarantine(offender, view)
+                return None
         owners = (MESH.get(view, "", mesh), *ZONE_INGRESS.list(view), *ZONE_EGRESS.list(view))
         resource = offender.resource if offender is not None else next(filter(None, owners), None)
         if resource is None:

@@ -17,7 +17,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import Change, View
 from mesh.write_hooks import Update
-from raftstore.types import AbsentScope, Delete, DeleteScope, Key, Precondition, Scope, Write
+from raftstore.types import AbsentScope, Delete, DeleteScope, Key, Precondition, Scope, VersionIs, Write
 from xds.envoy.policies import proxypatch_values
 
 
@@ -114,7 +114,10 @@ class Plan(WriteContext):
 
     def depend_on(self, key: ResourceKey) -> None:
         """Make the transaction fail if another writer creates, changes or deletes this resource first."""
-        self.require(require_unchanged(self.base, key))
+        if (unreadable := self.base.unreadable.get(key)) is not None:
+            self.require(VersionIs(Key(*key), unreadable.version))
+        else:
+            self.require(require_unchanged(self.base, key))
 
     def put(self, resource: Resource) -> None:
         """Add the write of a resource to the transaction, without running checks or hooks."""

@@ -240,6 +240,11 @@ class _Planner(_Checker):
             raise not_found("Failed to retrieve Mesh")
         self._allowed(kind, key)
         previous = self._plan.view.get(*key)
+        # A Mesh must be deleted with its contents, so it is written again first.
+        if previous is None and key in self._base.unreadable and kind.name != "Mesh":
+            self._require_record(key, operation.expect, None)
+            self._plan.delete(key)
+            return Result(key)
         if previous is None:
             if operation.expect.exists or operation.expect.version:
                 raise precondition_failed(key, previous)
@@ -280,6 +285,10 @@ class _Planner(_Checker):
     def _require_record(self, key: ResourceKey, expect: Expect, previous: Resource | None) -> None:
         """Enforce the client's precondition, and make the transaction fail if the resource changes concurrently."""
         record = Key(*key)
+        if (
+            key in self._base.unreadable
+        ):  # roles cannot judge what it contains, so only administrators replace it
+            self._allowed(KINDS["GlobalSecret"], ResourceKey("GlobalSecret", "", ""))
         if expect and not self._as_preconditions and not expect.holds(previous):
             raise precondition_failed(key, previous)
         if expect and self._as_preconditions:

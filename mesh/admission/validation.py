@@ -55,6 +55,11 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
     return reported
 
 
+def stored_errors(resource: Resource) -> list[FieldError]:
+    """Return the errors of a resource that an earlier release has stored, or that was copied without validation."""
+    return [error for error in validate(resource) if error.reason != _NOT_A_NAME]
+
+
 def outbound_namespace_errors(document: Mapping[str, Any], resource: Resource) -> Iterator[FieldError]:
     """Refuse a `namespace` in an outbound. Decoding drops it, and the name alone means another service."""
     networking = resource.spec.networking if DATAPLANE.owns(resource) else None

@@ -31,6 +31,7 @@ _REPLACE = (
 CODES: dict[str, Code] = {
     "quarantined": Code("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": Code("error", "correct or delete it; if it is valid, report the error as a bug"),
+    "invalid-resource": Code("warning", "correct it and apply it again, or delete it"),
     "controllers-stalled": Code(
         "error",
         "see its log for the reason; restart it, so that another replica becomes the leader",

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from mesh.analysis import analyzers
 from mesh.analysis.context import AnalysisContext
-from mesh.analysis.diagnostic import Diagnostic
+from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Analyzer, Category, Needs, select
 from mesh.analysis.status.population import shape_of
 from mesh.kinds.base import required
@@ -61,9 +61,21 @@ class Budget:
             self._work_left -= meter.spent
 
 
+def _diagnose(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Run an analyzer on a resource. Analyzers rely on validation, which a stored resource may no longer pass.
+
+    If one fails, that becomes its diagnostic, so that other checks and the writes of other resources go on.
+    """
+    try:
+        yield from analyzer.run(resource, context)
+    except (LookupError, ValueError, TypeError, AttributeError) as error:
+        detail = f"{analyzer.name} failed with {type(error).__name__}"
+        yield about(resource, "derivation-failed", "cannot be checked", detail)
+
+
 def _reported(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Run an analyzer on a resource, and omit the problems that it rates "info". Only policy statuses show those."""
-    for diagnostic in analyzer.run(resource, context):
+    for diagnostic in _diagnose(analyzer, resource, context):
         if not _is_expected(analyzer, diagnostic):
             yield diagnostic
 
@@ -84,7 +96,7 @@ def resource_warnings(resource: Resource, context: AnalysisContext, *needs: Need
     warnings = []
     for analyzer in select(*needs, kind=resource.kind):
         if resource.kind in analyzer.inputs:
-            for diagnostic in analyzer.run(resource, context):
+            for diagnostic in _diagnose(analyzer, resource, context):
                 if not _is_expected(analyzer, diagnostic):
                     warnings.append(analyzer.wording(resource, diagnostic))
     return warnings
@@ -145,7 +157,7 @@ def analyze_resource(resource: Resource, context: AnalysisContext, *needs: Needs
     diagnostics: list[Diagnostic] = []
     for analyzer in select(*needs, kind=resource.kind):
         if resource.kind in analyzer.inputs and analyzer.category is not Category.NOTICE:
-            diagnostics += analyzer.run(resource, context)
+            diagnostics += _diagnose(analyzer, resource, context)
     return diagnostics
 
 
@@ -215,7 +227,7 @@ class ViewAnalysis:
                 if kind == "Dataplane":
                     continue
                 for resource in context.view.list(kind):
-                    for diagnostic in analyzer.run(resource, context):
+                    for diagnostic in _diagnose(analyzer, resource, context):
                         if not _is_expected(analyzer, diagnostic):
                             diagnostics.append(diagnostic)
         # All instances of a service may lead to the same diagnostic.

@@ -57,8 +57,11 @@ def inbounds_of_service(dataplane: Resource[Dataplane], service: str) -> list[In
     if networking is None or (not service and dataplane.spec.services):
         return []
     spend(len(networking.inbound))
+    # An invalid inbound without a port must not make the service of the other instances invalid.
     return [
-        inbound for inbound in networking.inbound if inbound.state != "Ignored" and inbound.service == service
+        inbound
+        for inbound in networking.inbound
+        if inbound.port and inbound.state != "Ignored" and inbound.service == service
     ]
 
 

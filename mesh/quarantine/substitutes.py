@@ -217,7 +217,10 @@ def _substitute(failure: Failure, created_ms: int, modified_ms: int) -> Resource
 
 
 def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
-    return replacements(view, [failure for failure in failures(view).values() if failure.quarantined])
+    closed = {key: record.substitute for key, record in view.unreadable.items() if record.substitute}
+    return (
+        replacements(view, [failure for failure in failures(view).values() if failure.quarantined]) | closed
+    )
 
 
 def effective(view: View) -> View:

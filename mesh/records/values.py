@@ -176,7 +176,11 @@ class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
     @property
     def message(self) -> str:
         """The text that follows the resource's name in a diagnostic, such as "cannot be derived; ..."."""
-        what = "is quarantined, because it blocks workers" if self.quarantined else "cannot be derived"
+        what = (
+            "is quarantined, because it blocks the derivation of its mesh"
+            if self.quarantined
+            else "cannot be derived"
+        )
         return f"{what}; {self.effect}"
 
     @property

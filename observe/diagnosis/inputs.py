@@ -6,13 +6,12 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cp.runtime.settings.schema import Config
-from cp.runtime.view.live import Unreadable
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.runner import DataplaneResults
 from mesh.analysis.topology import Topology
 from mesh.resource import ResourceKey
-from mesh.view import View
+from mesh.view import Unreadable, View
 from observe.diagnosis.expirations import Expiration
 from raftmesh_api.encryption import EncryptionStatus
 from raftmesh_api.problems import Severity

@@ -70,6 +70,8 @@ def _external_backend(identity: Resource, authority: ExternalAuthority) -> Backe
             "omit it, or use a provided CA"
         )
     roots = b"".join(certificates_in(authority.roots[:CERTIFICATES_BYTES_MAX].encode()))
+    if not roots or not authority.authority:  # a release without external CAs has stored it
+        raise InvalidCa("spec.provider.extension.config: must have `authority` and `roots`")
     external = External(authority.type, authority.authority, parse_s(REQUEST_TIMEOUT))
     return Backend(kri_of(identity), Pair(roots, b""), max(lifetime_s, LEAF_LIFETIME_S_MIN), external)
 

@@ -44,7 +44,13 @@ class Identities:
         """
         zone = zone_name(self._context.config, view)
         now_s = self._context.live.clock.now()
-        changes = list(changes_of(view, mesh, zone, self._files.read, now_s))
+        # An identity that cannot be read is not deleted, so its MeshTrust and its keys are not left over.
+        deletes = not any(key[:2] == ("MeshIdentity", mesh) for key in view.unreadable)
+        changes = [
+            (key, new)
+            for key, new in changes_of(view, mesh, zone, self._files.read, now_s)
+            if key not in view.unreadable and (new is not None or deletes)
+        ]
         if not changes:
             return None
         read = {key for key, _ in changes}

@@ -5,6 +5,7 @@ An identity becomes ready in the transaction that writes its MeshTrust. Types an
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -44,6 +45,8 @@ from mesh.reader import Reader
 from mesh.resource import MANAGED_BY, Resource
 from mesh.view import Change
 
+log = logging.getLogger(__name__)
+
 # CAs that were replaced in place stay trusted, since their certificates are still in use; the newest ones.
 BUNDLES_MAX = 8
 # Keys without an identity and a MeshTrust may have just been imported, and their identity is still to come.
@@ -72,12 +75,21 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
             status, trust = _status_and_trust(reader, identity, zone, read_file, now_s)
         except NotReadYet:
             continue
+        except Exception as error:  # the other identities of the mesh must still get their MeshTrusts
+            status, trust = _failed(identity, f"it cannot be processed: {type(error).__name__}"), None
+            if status != identity.status:
+                log.exception("MeshIdentity %s/%s cannot be processed", mesh, identity.name)
         if trust is not None and trust != reader.get(*trust.key):
             yield trust.key, trust
         if status != identity.status:
             yield identity.key, replace(identity, status=status)
     for leftover in _left_over(reader, mesh, now_s):
         yield leftover.key, None
+
+
+def _failed(identity: Resource[MeshIdentity, MeshIdentityStatus], reason: str) -> MeshIdentityStatus:
+    condition = Condition("Provider", "False", "ProviderValidationError", reason)
+    return MeshIdentityStatus((condition, _FAILED), identity.status.trust_domain if identity.status else None)
 
 
 def _status_and_trust(
@@ -95,8 +107,7 @@ def _status_and_trust(
         domain = trust_domain(identity, zone)
         roots = _roots(reader, identity, read_file, now_s)
     except (InvalidCa, TemplateError) as error:
-        condition = Condition("Provider", "False", "ProviderValidationError", str(error))
-        return MeshIdentityStatus((condition, _FAILED), fixed), None
+        return _failed(identity, str(error)), None
     if not creates_trust(identity):
         return MeshIdentityStatus((_PROVIDER, _READY), domain), None
     stored = MESH_TRUST.get(reader, identity.mesh, identity.name)

@@ -136,7 +136,7 @@ class Environment:
     Attributes:
         number: The number of the worker in its replica, from 0.
         leader_controllers: The names of the controllers that this worker runs while it leads.
-        running: The names of the controllers that are running now.
+        running: The names of the controllers that are running now, each with the keys at which it fails.
     """
 
     config: Config
@@ -146,7 +146,7 @@ class Environment:
     services: Services = field(default_factory=Services)
     number: int = 0
     leader_controllers: set[str] = field(default_factory=set)
-    running: set[str] = field(default_factory=set)
+    running: dict[str, Mapping[object, str]] = field(default_factory=dict)
 
 
 class Context:
@@ -168,6 +168,7 @@ class Context:
         reconciler: Reconciler[object] = Reconciler(
             controller.name, lambda key, view, now: controller.reconcile(self._state, key, view, now)
         )
+        self._failing = reconciler.failing
         self._driver = ReconcilerDriver(reconciler, environment.store, self.live, controller.timeout_s)
 
     def enqueue(self, key: object = None, at: float = 0.0) -> None:
@@ -198,12 +199,12 @@ class Context:
             try:
                 self._state = self._controller.state(self)
                 self.on_stop(self.live.subscribe(self._follow))
-                self._environment.running.add(self._controller.name)
+                self._environment.running[self._controller.name] = self._failing
                 while True:
                     self.resync()
                     await _sleep(self._controller.resync_s)
             finally:
-                self._environment.running.discard(self._controller.name)
+                self._environment.running.pop(self._controller.name, None)
                 await self._driver.stop()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:

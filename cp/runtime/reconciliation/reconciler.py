@@ -134,6 +134,7 @@ class Reconciler[K: Hashable]:
         jobs: What reconcile functions have returned to be awaited. The driver removes each job, awaits it, and calls
             `returned` or `raised`; until then its key is not reconciled again.
         results: The number of reconciliations by result (ok, retry, error). The driver resets it.
+        failing: The keys whose last reconciliation raised an unexpected exception, with the name of its type.
     """
 
     def __init__(
@@ -145,6 +146,7 @@ class Reconciler[K: Hashable]:
         self.name = name
         self.jobs: dict[K, Awaitable[Result]] = {}
         self.results: Counter[str] = Counter()
+        self.failing: dict[K, str] = {}
         self._reconcile = reconcile
         self._queue: WorkQueue[K] = WorkQueue()
         self._now = 0.0  # of the last step
@@ -213,6 +215,7 @@ class Reconciler[K: Hashable]:
 
     def returned(self, key: K, result: Result) -> None:
         """Record the result of a reconcile function."""
+        self.failing.pop(key, None)
         if isinstance(result, Writes):
             self._unsent[key] = result
         else:
@@ -230,6 +233,7 @@ class Reconciler[K: Hashable]:
             log.log(level, text, self._subject(key), error, pause_s)
         else:
             self.results["error"] += 1
+            self.failing[key] = type(error).__name__
             log.error(text, self._subject(key), f"failed: {error!r}", pause_s, exc_info=error)
 
     def deadline(self) -> float | None:

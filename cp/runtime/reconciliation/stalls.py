@@ -1,4 +1,4 @@
-"""Finds the controllers that the leader should run and does not, for the list of problems.
+"""Finds the controllers that the leader should run and does not, and those that fail, for the list of problems.
 
 The log cannot show this, because a controller that does not run writes nothing. So all workers are asked.
 """
@@ -6,6 +6,7 @@ The log cannot show this, because a controller that does not run writes nothing.
 from __future__ import annotations
 
 import asyncio
+from itertools import islice
 
 from cp.runtime.queries import NO_REQUEST, Query, ask_all
 from cp.runtime.reconciliation.controller import Environment
@@ -15,6 +16,7 @@ from raftstore.port import Workers
 
 # A new leader needs a moment to confirm its view, and to build the state of its controllers.
 START_S = 30.0
+KEYS_NAMED_MAX = 3
 STALLED_CONTROLLERS = Query("stalled-controllers", NO_REQUEST, str)
 
 
@@ -41,7 +43,7 @@ class Stalls:
                 responses = (await ask_all(workers, STALLED_CONTROLLERS, None)).by_replica
             except StoreError:  # `doctor` reports a store that does not respond
                 return []
-        message = "is the leader, but does not run these controllers"
+        message = "is the leader, but these controllers do not run, or fail"
         return [
             diagnostic("controllers-stalled", ("Replica", "", replica, zone), message, names)
             for replica, answers in sorted(responses.items())
@@ -49,10 +51,18 @@ class Stalls:
         ]
 
     def stalled_controllers(self) -> str:
-        """Return the comma-separated names of the controllers that this worker should run and does not."""
+        """Return the comma-separated names of the controllers that this worker should run and does not.
+
+        Those that fail at some key follow, with that key.
+        """
         environment = self.environment
         if environment is None or not environment.leadership.is_leader:
             return ""
         if asyncio.get_running_loop().time() < environment.leadership.leads_since + START_S:
             return ""
-        return ", ".join(sorted(environment.leader_controllers - environment.running))
+        failing = (
+            f"{name} ({error}{'' if key is None else f' at {key}'})"
+            for name, keys in sorted(environment.running.items())
+            for key, error in islice(keys.items(), KEYS_NAMED_MAX)
+        )
+        return ", ".join([*sorted(environment.leader_controllers - environment.running.keys()), *failing])

@@ -22,7 +22,7 @@ import heapq
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import NamedTuple, cast
+from typing import cast
 
 from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
 from cp.runtime.metrics import Metrics
@@ -30,9 +30,10 @@ from cp.runtime.view.clock import Clock
 from cp.runtime.view.history import History
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
+from mesh.quarantine.unreadable import strictest_reading
 from mesh.resource import ResourceKey
 from mesh.tasks.backoff import Backoff
-from mesh.view import Change, Changes, View
+from mesh.view import Change, Changes, Unreadable, View
 from raftstore.errors import Compacted, StoreError, Unavailable
 from raftstore.port import Store
 from raftstore.types import (
@@ -54,18 +55,6 @@ UNREADABLE_LOGGED_MAX = 20
 
 # Called on the event loop after each step. The commit is None for a snapshot.
 Subscriber = Callable[[View, Changes, Commit | None], None]
-
-
-class Unreadable(NamedTuple):
-    """A record that this build cannot decode.
-
-    Attributes:
-        version: The log index at which the record was written.
-        reason: The decoder's error message.
-    """
-
-    version: int
-    reason: str
 
 
 class _Undecided(Exception):
@@ -436,7 +425,9 @@ class LiveView:
             if key not in self.unreadable or self.unreadable[key].version != record.version:
                 level = logging.ERROR if len(self.unreadable) < UNREADABLE_LOGGED_MAX else logging.DEBUG
                 log.log(level, "this release cannot read the record at index %d: %s", record.version, error)
-                self.unreadable[key], self._is_undecided = Unreadable(record.version, str(error)), True
+                substitute = strictest_reading(key, record.value)
+                self.unreadable[key] = Unreadable(record.version, str(error), substitute)
+                self._is_undecided = True
             return []
         if self.unreadable:
             self.unreadable.pop(key, None)
@@ -450,7 +441,7 @@ class LiveView:
 
     def _move(self, view: View) -> None:
         """Replace the view, and wake the tasks that wait for its index."""
-        self.view = view
+        self.view = view.with_unreadable(self.unreadable)
         while self._waiting and self._waiting[0][0] <= view.index and self.ready:
             reached = heapq.heappop(self._waiting)[2]
             if not reached.done():

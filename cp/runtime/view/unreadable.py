@@ -16,8 +16,9 @@ from enum import Enum
 from itertools import chain, islice
 
 from cp.runtime.queries import Query, ask_all
-from cp.runtime.view.live import LiveView, Unreadable
+from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
+from mesh.view import Unreadable
 from raftstore.errors import StoreError, Unavailable
 from raftstore.port import Workers
 
@@ -118,8 +119,9 @@ class UnreadableRecords:
 
 
 REMEDY = (
-    "they have no effect, and an earlier version of each may still apply: run the release that wrote them, "
-    "or delete them with `raftmesh cluster discard-unreadable`"
+    "security policies among them deny all that they might deny, and of the others an earlier version or none "
+    "applies: run the release that wrote them, apply them again, or delete them with "
+    "`raftmesh cluster discard-unreadable`"
 )
 
 

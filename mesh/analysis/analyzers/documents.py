@@ -1,4 +1,4 @@
-"""Analyzers of a single document: deprecations, regular expressions and access roles."""
+"""Analyzers of a single document: validity, deprecations, regular expressions and access roles."""
 
 from __future__ import annotations
 
@@ -13,9 +13,14 @@ from mesh.kinds.base import no_warnings, required
 from mesh.kinds.security.accessrole import AccessRole
 from mesh.kinds.traffic import meshglobalratelimit
 from mesh.policy.initial import is_default_policy
+from mesh.redaction import Hide, redact_resource
 from mesh.registry import KINDS, policies_with
 from mesh.resource import Resource
 
+ERRORS_NAMED_MAX = 3
+_WRITTEN_KINDS = [
+    name for name, kind in KINDS.items() if kind.path and not kind.read_only and name != "Dataplane"
+]
 _KINDS_WITH_PATTERNS = policies_with(lambda kind: kind.pattern_warnings is not no_warnings)
 
 
@@ -39,6 +44,27 @@ def check_removed_forms(resource: Resource, context: AnalysisContext) -> Iterato
         yield about(
             resource, "deprecated", "uses a removed form", f"{path}: {reason}; it stays in effect here"
         )
+
+
+@analyzer("invalid-resource", inputs=_WRITTEN_KINDS, needs=Needs.DOCUMENT)
+def check_validity(resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a stored resource that this release would not accept."""
+    if context.write is not None and resource.key in context.write.sent:
+        return  # it has just been validated
+    if errors := validation.stored_errors(resource):
+        # Everybody who may list problems sees this, and a reason may quote the value.
+        is_public = not KINDS[resource.kind].admin_only and redact_resource(resource, Hide.ALL) == resource
+        texts = [f"{error.field}: {error.reason}" if is_public else error.field for error in errors]
+        yield about(
+            resource, "invalid-resource", "is not valid in this release", "; ".join(texts[:ERRORS_NAMED_MAX])
+        )
+
+
+# Dataplanes are many, and only in this scope are their results kept until they change.
+@analyzer("invalid-resource", inputs=["Dataplane"], needs=Needs.RELATED)
+def check_dataplane_validity(dataplane: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
+    """Report a stored Dataplane that this release would not accept."""
+    return check_validity(dataplane, context)
 
 
 @analyzer("invalid-regex", inputs=_KINDS_WITH_PATTERNS, needs=Needs.DOCUMENT, wording=verbatim)

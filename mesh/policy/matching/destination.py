@@ -108,7 +108,9 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
     A name means the resource in the proxy's zone or, if there is none, the oldest one from Global or another zone. A
     name alone never means a resource in another tenant's namespace (ADR 137).
     """
-    kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
+    kind, name, namespace = ref.get("kind", ""), ref.get("name") or "", ref.get("namespace") or ""
+    if not kind:
+        return []
     if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
         return [ResourceKey(kind, proxy.mesh, name)]
     keys = [ResourceKey(*backend.meta.key) for backend in resolve_backend(reader, proxy, ref, proxy.zone)]

@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from mesh.confinement.uses import NotConfined
 from mesh.documents.plain_values import plain
 from mesh.features import Feature
-from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.policy.initial import is_default_policy
 from mesh.policy.limits import ITEMS_KEPT
@@ -126,7 +126,7 @@ def proxy_in(reader: Reader, dataplane: Resource[Dataplane]) -> Proxy:
 
     This is cheaper than `proxy_of(reader, item_of(dataplane))`: it skips the outbounds, and caches no conversion.
     """
-    networking = replace(required(dataplane.spec.networking), outbound=(), transparent_proxying=None)
+    networking = replace(dataplane.spec.networking or Networking(), outbound=(), transparent_proxying=None)
     return proxy_of(reader, Item(meta_of(dataplane), {"networking": plain(networking)}))
 
 
@@ -147,9 +147,9 @@ def _sidecar_endpoints(networking: Mapping[str, Any]) -> Iterable[Endpoint]:
     own = networking.get("address", "")
     for inbound in networking.get("inbound") or ():
         address = inbound.get("address") or own
-        yield Endpoint(address, inbound["port"], inbound.get("name") or "", inbound.get("tags") or {})
+        yield Endpoint(address, inbound.get("port", 0), inbound.get("name") or "", inbound.get("tags") or {})
     for listener in networking.get("listeners") or ():
-        yield Endpoint(listener.get("address") or own, listener["port"], listener.get("name") or "")
+        yield Endpoint(listener.get("address") or own, listener.get("port", 0), listener.get("name") or "")
 
 
 def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[str, str]) -> Proxy:
@@ -166,7 +166,7 @@ def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[
     endpoints = tuple(
         Endpoint(
             address,
-            listener["port"],
+            listener.get("port", 0),
             tags={**common, **(listener.get("tags") or {})},
             hostname=listener.get("hostname") or "*",
         )

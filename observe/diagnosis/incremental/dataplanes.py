@@ -112,6 +112,8 @@ class DataplaneAnalysis:
     def _analyze(self, ctx: Context, key: ResourceKey) -> _Facts:
         dataplane = required(ctx.get(*key))
         findings = analyze_dataplane(dataplane, self._context(ctx))
+        if dataplane.spec.networking is None:  # it is invalid, as its findings say
+            return _Facts(findings, b"", has_unresolved_outbound=False)
         return _Facts(findings, shape_of(ctx, dataplane), _has_unresolved_outbound(ctx, dataplane))
 
     def _compute_shared(self, ctx: Context, compute: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:

@@ -9,7 +9,9 @@ from typing import Any
 
 import click
 
+from mesh.admission.validation import stored_errors
 from mesh.documents.codec import decode, to_document
+from mesh.proxies.identity import is_in_use
 from mesh.proxies.initial_identity import identity_document, initial_identity, mesh_document
 from mesh.resource import DISPLAY_NAME, ORIGIN
 from mesh.view import View
@@ -68,7 +70,7 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     except NotFound:
         writes.insert(0, Put(mesh_document(mesh, may_have_pods=may_have_pods), if_version=0))
     else:
-        identities = client.list("MeshIdentity", mesh=mesh)
+        identities = _identities(client, mesh)
         if initial := initial_identity(View.of(map(decode, identities)), mesh):
             identity = _adopted(client, to_document(initial), identity)
             writes = [Put(identity)]
@@ -100,6 +102,12 @@ def init(mesh: str, allow_all: bool, wait_s: float, reason: str, output: str, co
     if advice:
         lines.append(advice)
     show(output, {"written": True}, "\n".join(lines))
+
+
+def _identities(client: Client, mesh: str) -> list[dict[str, Any]]:
+    """Return a mesh's identities, except for invalid ones that have never given it mTLS."""
+    stored = [(document, decode(document)) for document in client.list("MeshIdentity", mesh=mesh)]
+    return [document for document, identity in stored if is_in_use(identity) or not stored_errors(identity)]
 
 
 def _trust_advice(client: Client, mode: str, mesh: str) -> str:
@@ -176,7 +184,7 @@ def _allows_all(permission: dict[str, Any], prefix: str) -> bool:
 
 def _main_identity_name(client: Client, mesh: str) -> str:
     """Return the stored name of the MeshIdentity "main", which has a suffix if it comes from Global, or of another."""
-    identities = client.list("MeshIdentity", mesh=mesh)
+    identities = _identities(client, mesh)
     mains = [each for each in identities if "main" in (each["name"], label_of(each, DISPLAY_NAME))]
     return min((str(identity["name"]) for identity in mains or identities), default="main")
 

@@ -33,7 +33,7 @@ from mesh.records.values import Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge
-from raftstore.types import Outcome, Txn
+from raftstore.types import Delete, Key, Outcome, Put, Txn
 from tests.support.cp.runtime.controllers import run_controller
 from tests.support.isolation.permissions import Json, permission
 from tests.support.xds.envoy.worlds import node, rendered
@@ -133,6 +133,36 @@ async def test_proxies_keep_the_last_good_version_of_a_quarantined_policy_until_
     await world.put(timeout("t", 9))
     await world.failed(0)
     assert connect_timeout(stream) == "9s"
+
+
+async def test_an_invalid_stored_policy_from_which_nothing_can_be_derived_is_quarantined(
+    world: World,
+) -> None:
+    await world.put(unvalidated(policy("MeshTrace", "old", default={"backends": [{"type": "Zipkin"}]})))
+    stream = await world.connect()
+    await world.put(timeout("t", 7))
+    assert (await world.failed())["old"].quarantined
+    assert connect_timeout(stream) == "7s"
+
+
+async def test_a_denial_that_cannot_be_decoded_closes_only_the_proxies_that_it_selects(world: World) -> None:
+    def listeners() -> list[object]:
+        return [rendered(stream.snapshot())[LISTENER] for stream in streams]
+
+    streams = [await world.connect(), await world.connect(dataplane("db", labels={"app": "db"}))]
+    await world.put(permission("all", web="Allow"))
+    await world.until(lambda: world.sources.settled)
+    web, db = listeners()
+    spec = {
+        "targetRef": {"kind": "Dataplane", "labels": {"app": "db"}},
+        "rules": [{"default": {"deny": "later"}}],
+    }
+    key = Key("MeshTrafficPermission", "default", "later")
+    await world.store.submit(Txn((Put(key, orjson.dumps({"spec": spec})),)))
+    await world.until(lambda: listeners()[1] != db)
+    assert listeners()[0] == web and "spiffe://default/web" not in str(listeners()[1])
+    await world.store.submit(Txn((Delete(key),)))
+    await world.until(lambda: listeners() == [web, db])
 
 
 async def test_a_quarantined_resource_appears_in_its_status_the_problems_and_a_metric(world: World) -> None:

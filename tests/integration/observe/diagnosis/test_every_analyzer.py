@@ -464,6 +464,14 @@ EXAMPLES = {
             record_of(Failure(ResourceKey("MeshService", "default", "web"), "planted", reporter=GENERATORS))
         ],
     ),
+    "check_validity": Example(
+        "invalid-resource",
+        "zipkin",
+        stored=[unvalidated(policy("MeshTrace", "p", default={"backends": [{"type": "Zipkin"}]}))],
+    ),
+    "check_dataplane_validity": Example(
+        "invalid-resource", "networking.inbound[0].port", stored=[unvalidated(dataplane("web", 0))]
+    ),
     "check_tcp_ports": Example("port-names-ignored", "kubectl patch service web", stored=PODS),
     "check_pod_identities": Example(
         "identity-follows-services",

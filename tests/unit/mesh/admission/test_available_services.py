@@ -18,11 +18,9 @@ INGRESS: dict[str, Any] = {
 }
 
 
-@pytest.mark.parametrize(("given", "instances"), [([], [2]), ([WEB | {"instances": 3}], [3])])
-def test_an_ingress_update_without_available_services_keeps_the_stored_ones(
-    given: list[Any], instances: list[int]
-) -> None:
+@pytest.mark.parametrize("given", [[], [WEB | {"instances": 3}]])
+def test_an_ingress_update_keeps_the_stored_services(given: list[Any]) -> None:
     stored = view_of([INGRESS | {"availableServices": [WEB]}])
     admitted = admit_document(INGRESS | {"availableServices": given}, ControlPlane(mode="zone"), stored)
     assert admitted.resource is not None
-    assert [each.instances for each in admitted.resource.spec.available_services] == instances
+    assert [each.instances for each in admitted.resource.spec.available_services] == [2]
