@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import msgspec
 
@@ -33,7 +33,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Header(_Entry):
     key: str
-    value: str
+    value: str = ""  # kumactl omits an empty one
 
 
 class _Server(_Entry):
@@ -45,11 +45,14 @@ class _Server(_Entry):
     clientKeyFile: str = ""
     headers: list[_Header] | None = None
     authType: str = ""
-    authConf: dict[Literal["token"], str] | None = None
+    authConf: dict[str, str] | None = None
 
     def __post_init__(self) -> None:
         if not all(self.urls or [self.url]):
             raise ValueError("`url` must be an address, such as https://HOST:5682")
+        # kumactl stores any key, but without this one, commands would act with the local token.
+        if self.authConf and "token" not in self.authConf:
+            raise ValueError("`authConf` must have the key `token`")
 
 
 class _Coordinates(_Entry):
@@ -117,7 +120,7 @@ def parse(document: Mapping[str, Any]) -> ControlPlane:
         skip_verify=bool(server.get("skipVerify", False)),
         client_cert_file=server.get("clientCertFile", ""),
         client_key_file=server.get("clientKeyFile", ""),
-        headers={header["key"]: header["value"] for header in server.get("headers") or []},
+        headers={header["key"]: header.get("value", "") for header in server.get("headers") or []},
         token=(server.get("authConf") or {}).get("token", ""),
     )
 

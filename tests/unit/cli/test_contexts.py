@@ -84,3 +84,47 @@ def test_an_address_must_be_a_url_and_loses_its_trailing_slash(text: str) -> Non
     with pytest.raises(CommandError, match="must be a URL"):
         address_of(text)
     assert address_of("https://a:5682/") == "https://a:5682"
+
+
+KUMACTL = """
+contexts:
+- {controlPlane: east, defaults: {mesh: shop}, name: work}
+- {controlPlane: local, defaults: {}, name: local}
+controlPlanes:
+- {coordinates: {apiServer: {url: "http://localhost:5681"}}, name: local}
+- coordinates:
+    apiServer:
+      authConf: {token: t, tenant: shop}
+      authType: tokens
+      headers: [{key: X-Empty}]
+      skipVerify: true
+      url: https://east:5682
+  name: east
+currentContext: %s
+"""
+
+
+def test_all_that_kumactl_can_write_opens(tmp_path: Path) -> None:
+    (path := tmp_path / "config").write_text(KUMACTL % "work")
+    current = ContextFile(path).current()
+    assert (current.token, current.headers, current.skip_verify) == ("t", {"X-Empty": ""}, True)
+    path.write_text("{}\n")
+    assert ContextFile(path).current() == ControlPlane()
+
+
+def test_a_misspelt_token_is_rejected(tmp_path: Path) -> None:
+    (path := tmp_path / "config").write_text((KUMACTL % "work").replace("{token:", "{tokn:"))
+    with pytest.raises(CommandError, match="must have the key `token`"):
+        ContextFile(path)
+
+
+@pytest.mark.parametrize("current", ["''", "east"])
+def test_a_file_that_an_earlier_release_left_without_a_current_context_opens(
+    tmp_path: Path, current: str
+) -> None:
+    """Its `remove` left none, and its `switch` named the control plane, whatever the name of its context."""
+    (path := tmp_path / "config").write_text(KUMACTL % current)
+    file = ContextFile(path)
+    assert [each.name for each in file.control_planes()] == ["local", "east"]
+    file.switch("east")
+    assert file.current().token == "t"
