@@ -75,7 +75,6 @@ def _of_service(ctx: Context, mesh: str, name: str, port: int, zone: str) -> str
     return routing_hash(written, version_split(ctx, mesh, name), instances)
 
 
-@derivation
 def _of_instances(ctx: Context, mesh: str, selector: Selector) -> str:
     instances = (_of_instance(ctx, mesh, name, selector) for name in candidates(ctx, mesh, selector))
     return routing_hash(list(filter(None, instances)))
