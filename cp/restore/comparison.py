@@ -103,7 +103,7 @@ def differences(
         certificates: The names of the SDS secrets with the proxy's own certificates. These are ignored.
         unloaded: The resources of on-demand destinations that the proxy has not loaded. Adding them is ignored.
     """
-    result = []
+    result: list[Difference] = []
     for type_url in _TYPE_NAMES:
         changes = session.differences(type_url)
         if changes is None:
