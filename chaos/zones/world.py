@@ -30,6 +30,7 @@ from mesh.records.links import Allowed
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
+from raftstore.state.feed import HIDDEN_KINDS
 from raftstore.state.records import State
 from raftstore.types import AbsentScope, Commit, Delete, DeleteScope, Key, Scope, Txn
 
@@ -344,7 +345,8 @@ class World:
 
 def view_of(state: State) -> View:
     """The resources of a log's state."""
-    found = (decode_value(ResourceKey(*each.key), each.value, each.version, 0, 0) for each in state.scan())
+    stored = (each for each in state.scan() if each.key.kind not in HIDDEN_KINDS)
+    found = (decode_value(ResourceKey(*each.key), each.value, each.version, 0, 0) for each in stored)
     return View.of(found, state.index)
 
 

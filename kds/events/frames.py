@@ -74,6 +74,14 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     version: int = 0
 
 
+class Author(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The user of Global who has caused some changes of a commit, and why. `changes` has their positions."""
+
+    actor: str
+    cause: str
+    changes: tuple[int, ...]
+
+
 class Hello(Frame, frozen=True):
     """The first frame in each direction, with which a cluster introduces itself.
 
@@ -128,11 +136,13 @@ class Commit(Frame, frozen=True):
     Attributes:
         index: The entry's index in the sender's log.
         time_ms: When the sender committed the entry, in Unix milliseconds.
+        authors: For the zone's audit trail: the users among the entry's writers. None if the sender does not tell.
     """
 
     index: int
     changes: tuple[Change, ...]
     time_ms: int = 0
+    authors: tuple[Author, ...] | None = None
 
 
 class Bookmark(Frame, frozen=True):

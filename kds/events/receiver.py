@@ -18,10 +18,11 @@ comparison, which finds them again.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections import defaultdict, deque
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -45,8 +46,8 @@ from mesh.records.links import Allowed, Held, Position
 from mesh.resource import Resource, ResourceKey
 from mesh.transactions import put_of
 from mesh.view import View
-from raftstore.limits import MIB, RESTORE_EPOCH_GAP, TXN_BYTES_MAX, TXN_WRITES_MAX
-from raftstore.types import Delete, Key, Outcome, Precondition, Txn, VersionIs, Write
+from raftstore.limits import MIB, RESTORE_EPOCH_GAP, TEXT_BYTES_MAX, TXN_BYTES_MAX, TXN_WRITES_MAX
+from raftstore.types import Audit, Author, Delete, Key, Outcome, Precondition, Txn, VersionIs, Write
 
 # A received commit is only split if it exceeds the log's limits for a transaction, less some room for the position.
 _TXN_WRITES_MAX, _TXN_BYTES_MAX = TXN_WRITES_MAX - 1, TXN_BYTES_MAX - MIB
@@ -95,6 +96,16 @@ class _Step(NamedTuple):
     writes: Sequence[Write]
     preconditions: Sequence[Precondition]
     position: Position
+    audit: Audit | None = None
+
+
+class _Origin(NamedTuple):
+    """A user's transaction on Global: its log index, its position in that entry, its author and its reason."""
+
+    log_index: int
+    position: int
+    actor: str
+    cause: str
 
 
 class Receiver:
@@ -137,6 +148,8 @@ class Receiver:
         self._steps: deque[_Step] = deque()
         self._differences: Differences | None = None  # Set while COMPARING and CONCLUDING.
         self._refusals: list[Refused] = []  # The rejections in the batch that is being planned.
+        # The users of Global behind that batch's units, by their positions. None unless Global tells them.
+        self._authors: dict[int, _Origin] | None = None
         self._compared_index = -1  # The local log index of the snapshot in the last completed comparison.
         self._responses: list[Frame] = []
         self._is_outdated = False  # Whether this cluster was restored, and has not compared since.
@@ -279,6 +292,7 @@ class Receiver:
         return Txn(
             (*step.writes, put_of(LINK_POSITION.resource(after, self._zone))),
             (own, *step.preconditions),
+            audit=step.audit,
         )
 
     def written(self, outcome: Outcome) -> None:
@@ -314,7 +328,7 @@ class Receiver:
     def _next_steps(self, view: View) -> list[_Step]:
         """Take one batch of frames from the queue, and return the transactions that apply them."""
         batch = Batch(view, self._rules, self.hold)
-        index = self.index
+        index, self._authors = self.index, None
         while self._queue and not _is_full(batch):
             frame = self._queue[0].frame
             if isinstance(frame, frames.Compare) and batch.units:
@@ -335,7 +349,7 @@ class Receiver:
                 case frames.Commit() if self._deletes_mesh_in_use(frame, view):
                     self._ask_for_comparison(State.SKIPPING)
                 case frames.Commit():
-                    self._apply(batch, view, frame.changes, frame.index)
+                    self._apply_commit(batch, view, frame)
                     index = self._last = frame.index
                 case frames.Bookmark():
                     index = frame.index
@@ -346,6 +360,23 @@ class Receiver:
                     return self._end_of_comparison(batch, view, frame.index)
         self._report()
         return self._planned(batch, index)
+
+    def _apply_commit(self, batch: Batch, view: View, commit: frames.Commit) -> None:
+        """Add a commit's writes to the batch, and note which user of Global has caused each."""
+        if commit.authors is None:
+            self._apply(batch, view, commit.changes, commit.index)
+            return
+        authors = self._authors = self._authors or {}
+        author_of = {
+            number: _Origin(commit.index, at, author.actor, author.cause)
+            for at, author in enumerate(commit.authors)
+            for number in author.changes
+        }
+        for number, change in enumerate(commit.changes):
+            first = len(batch.units)
+            self._apply(batch, view, (change,), commit.index)
+            if number in author_of:
+                authors.update(dict.fromkeys(range(first, len(batch.units)), author_of[number]))
 
     def _apply(
         self,
@@ -396,7 +427,7 @@ class Receiver:
     def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
         self._state, self._has_deferred = State.COMPARING, False
         self.refused, self.refused_count = {}, 0  # The sender resends whatever still differs.
-        self._permitted = frame.permitted
+        self._permitted, self._authors = frame.permitted, None
         # A confirmation only covers the log that the operator reviewed, not one that was restored since.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
         self._allowed_version = CONFIRMATION.version(view, self._zone)
@@ -434,14 +465,15 @@ class Receiver:
         self.last = self._last
         return []
 
-    def _divided(self, units: Iterable[Unit], after: Position) -> list[_Step]:
+    def _divided(self, units: Sequence[Unit], after: Position) -> list[_Step]:
         """Split writes into transactions within the log's limits, of which only the last stores the new position.
 
         So after a crash between two of them, the events are received again.
         """
         *parts, last = list(transactions(units, _TXN_WRITES_MAX, _TXN_BYTES_MAX)) or [Unit([], [])]
         before = msgspec.structs.replace(self._stored, incomplete=after.incomplete or self._stored.incomplete)
-        return [*(_Step(*part, before) for part in parts), _Step(*last, after)]
+        steps = [*(_Step(*part, before) for part in parts), _Step(*last, after)]
+        return steps if self._authors is None else _attributed(steps, units, self._authors)
 
     def _end_of_comparison(self, batch: Batch, view: View, index: int) -> list[_Step]:
         """Return the final transactions of a comparison, with its deletions, its held changes and the new position.
@@ -493,6 +525,25 @@ class Receiver:
         # A peer that does not read its responses must not make this queue grow without limit.
         if len(self._responses) < PROBLEMS_MAX:
             self._responses.append(frames.Refused(some))
+
+
+def _attributed(steps: list[_Step], units: Sequence[Unit], authors: Mapping[int, _Origin]) -> list[_Step]:
+    """Return the transactions into which units were packed, each with the authors of its writes."""
+    of_write = (authors.get(number) for number, unit in enumerate(units) for _ in unit.writes)
+    attributed = []
+    for step in steps:
+        writes: dict[_Origin, list[int]] = defaultdict(list)
+        for number, author in enumerate(islice(of_write, len(step.writes))):
+            if author is not None:
+                writes[author].append(number)
+        audited = (Author(_cut(by.actor), _cut(by.cause), tuple(numbers)) for by, numbers in writes.items())
+        attributed.append(step._replace(audit=Audit(authors=tuple(audited))))
+    return attributed
+
+
+def _cut(text: str) -> str:
+    """Shorten a peer's text to the store's limit."""
+    return text.encode()[:TEXT_BYTES_MAX].decode(errors="ignore")
 
 
 def _is_full(batch: Batch) -> bool:

@@ -16,12 +16,24 @@ from itertools import islice
 
 from kds import watermarks
 from kds.events.comparison import Comparison, change_of
-from kds.events.frames import Applied, Bookmark, Change, Commit, Compare, Contents, Digests, Frame, Resume
+from kds.events.frames import (
+    Applied,
+    Author,
+    Bookmark,
+    Change,
+    Commit,
+    Compare,
+    Contents,
+    Digests,
+    Frame,
+    Resume,
+)
 from kds.events.limits import BATCH_BYTES, BOOKMARK_S, SLICE, UNWRITTEN_INDEXES_MAX
 from kds.port import LiveViews
 from kds.rules.outgoing import UNSHARED_KINDS, OutgoingRules
 from kds.rules.receiver import Withheld
 from kds.rules.sent import changed_copies
+from mesh.features import Feature
 from mesh.records import LINK_POSITION, LINK_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -223,7 +235,8 @@ class Sender:
             self.position = commit.index
             steps += 1
             if changes:
-                frames.append(Commit(commit.index, changes, commit.events[0].time_ms))
+                authors = self._authors(before, entry.view, commit, changes)
+                frames.append(Commit(commit.index, changes, commit.events[0].time_ms, authors))
                 self.sent += len(changes)
                 self.last = self._bookmark = commit.index
                 self._bookmark_at = now
@@ -252,6 +265,25 @@ class Sender:
         there = {copy.key for copy in copies.copies}
         yield from (Change(*key) for key in copies.removed if key not in there)
         yield from (change_of(copy, after, is_event=True) for copy in copies.copies)
+
+    def _authors(
+        self, before: View, after: View, commit: LogCommit, changes: tuple[Change, ...]
+    ) -> tuple[Author, ...] | None:
+        """Return the users of Global who have caused some of a commit's changes; None if they are not known."""
+        if self._with_status or not Feature.AUDIT_TRAIL.is_enabled(before):
+            return None
+        positions = {(change.kind, change.mesh, change.name): at for at, change in enumerate(changes)}
+        authors = []
+        for revision in commit.revisions:
+            if all(event.request_id == revision.request_id for event in commit.events):
+                caused = list(positions.values())
+            else:  # several transactions share the commit
+                keys = frozenset(ResourceKey(*change.key) for change in revision.changes)
+                copies = changed_copies(self._rules, before, after, Changes(keys, frozenset()))
+                sent = (*copies.removed, *(copy.key for copy in copies.copies))
+                caused = sorted({positions[key] for key in sent if key in positions})
+            authors.append(Author(revision.actor, revision.cause, tuple(caused)))
+        return tuple(authors)
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
         """Return a resource as it is sent to the receiver, or None if it is not sent. This also updates `withheld`."""

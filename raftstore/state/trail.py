@@ -61,13 +61,13 @@ class Recorder:
     def __init__(self, txn: Txn, audit: Audit) -> None:
         self._txn, self._audit = txn, audit
         self._masks = {mask.key: mask for mask in audit.masks}
-        self._authors = {at: (a.actor, a.cause) for a in audit.authors for at in a.writes}
-        self._changes: dict[tuple[str, str], list[Change]] = {}
+        self._author_of = {at: number for number, author in enumerate(audit.authors) for at in author.writes}
+        self._changes: dict[int, list[Change]] = {}  # by the author's position
 
     def add(self, write: int, key: Key, old: Record | None, after: bytes | None) -> None:
         """Record that the write at this position has changed a key. `after` is None for a deletion."""
         audit = self._audit
-        author = self._authors.get(write) if audit.authors else (self._txn.actor, self._txn.cause)
+        author = self._author_of.get(write) if audit.authors else 0
         if author is None or key.kind in audit.skipped_kinds:
             return
         version, created_ms, stored = (old.version, old.created_ms, old.value) if old else (0, 0, b"")
@@ -87,9 +87,21 @@ class Recorder:
         """Yield a revision for each author who has changed something, numbered from `position` on."""
         txn, audit = self._txn, self._audit
         copied_by = txn.actor if audit.authors else ""
-        for number, ((actor, cause), changes) in enumerate(self._changes.items(), position):
+        for number, (author, changes) in enumerate(self._changes.items(), position):
+            origin = audit.authors[author] if audit.authors else txn
             yield Revision(
-                *(index, number, 0, term, time_ms, actor, cause, txn.via, txn.request_id, copied_by),
+                *(
+                    index,
+                    number,
+                    0,
+                    term,
+                    time_ms,
+                    origin.actor,
+                    origin.cause,
+                    txn.via,
+                    txn.request_id,
+                    copied_by,
+                ),
                 *(tuple(changes), audit.witness),
             )
 
