@@ -63,8 +63,10 @@ KEYS_PER_WRITE_MAX = 4
 # --- watching and history -----------------------------------------------------------------
 # Commits kept in a worker with the view after each. The views share their structure, so a commit costs about as much
 # as its changes. The bytes are an estimate of their memory, some 7 kB for a commit of one Dataplane.
-HISTORY_COMMITS_MAX = 20_000
-HISTORY_BYTES_MAX = 128 * MIB
+HISTORY_COMMITS_MAX = 10_000
+HISTORY_BYTES_MAX = 64 * MIB
+# The insights of proxies that have left, which a worker keeps beyond those commits: some 3 kB each.
+DEPARTED_INSIGHTS_MAX = 5_000
 # Resources in one message of a watch's snapshot: some 10 ms of the event loop, half a megabyte.
 WATCH_CHUNK = 500
 # Events that a request of /history processes without a pause: some 3 ms of the event loop.

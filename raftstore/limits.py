@@ -48,8 +48,8 @@ TRAIL_PART_BYTES = 256 * KIB
 
 # --- the feed ----------------------------------------------------------------------------
 # Commits that are kept, so that a watcher can resume after a disconnect without a snapshot.
-FEED_COMMITS_MAX = 50_000
-FEED_BYTES_MAX = 256 * MIB
+FEED_COMMITS_MAX = 10_000
+FEED_BYTES_MAX = 64 * MIB
 FEED_AGE_MS_MAX = 60 * 60 * 1000
 # The most past commits that a reader gets if it starts at OLDEST. A starting worker applies about 5,000 a second.
 FEED_REPLAY_MAX = 5_000

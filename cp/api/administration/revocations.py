@@ -22,11 +22,9 @@ from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
 from cp.auth.issued.holders import Holder, holders
 from cp.auth.issued.obtained import (
-    Commits,
     descendants,
     describe_decisions,
     silences_by,
-    written_by,
 )
 from cp.auth.issued.records import descends_from, keys_of, usable
 from cp.auth.login.local_admin import SESSION_PREFIX
@@ -44,6 +42,7 @@ from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.http_errors import Problem, bad_request
 from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
+from cp.trail.reading import Filter
 from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -53,6 +52,7 @@ from mesh.proxies.credential import credential_in
 from mesh.records import ISSUED_TOKEN, STRICT_PROFILE
 from mesh.records.tokens import IssuedToken
 from mesh.registry import KINDS
+from mesh.resource import ResourceKey
 from mesh.view import View
 from mesh.wording import some_of
 from raftmesh_api.tokens import LOG_OUT, LOGIN, REVOKE_TOKENS, RevokedTokens, TokenRevocation
@@ -107,11 +107,11 @@ async def _miss(request: web.Request, context: Context, asked: TokenRevocation, 
     view = await context.live.confirmed()
     if keys.mesh and MESH.get(view, "", keys.mesh) is None:
         return ""  # the write reports it
-    commits = list(context.live.history.oldest_first(context.live.history.base_index))
+    departed = list(context.live.history.departed)
     zone = "" if context.config.mode == "global" else context.zone
     meshes = [] if keys == USER else [mesh.name for mesh in MESH.list(view) if keys.mesh in ("", mesh.name)]
     found = await asyncio.to_thread(
-        lambda: [holder for mesh in meshes for holder in holders(view, commits, mesh, zone)]
+        lambda: [holder for mesh in meshes for holder in holders(view, departed, mesh, zone)]
     )
     found = [holder for holder in found if holder.insight.mesh == keys.mesh]
     token = ISSUED_TOKEN.get(view, asked.id)
@@ -143,13 +143,11 @@ async def _cascade_revocation(
     issued = await _revoke_issued(request, writer, asked, keys) if cascades else None
 
     view = context.live.view
-    history = context.live.history
-    commits = list(history.oldest_first(history.base_index))
     obtained = _obtained(asked, keys, view)
     covered = _with_revocation(asked, Revocations(), context.live.clock.latest())
     covered = covered.with_ids(token.id for token in obtained)
     meshes = {own.mesh for own in (keys, *map(keys_of, obtained)) if own != USER}
-    ended = await until_refused(context, commits, covered, meshes)
+    ended = await until_refused(context, covered, meshes)
     for instance, _ in ended:
         audit_request(request, "instance-revoked", mesh=instance.mesh, zone=instance.zone, name=instance.name)
 
@@ -161,7 +159,7 @@ async def _cascade_revocation(
     users = {user, *(token.name for token in obtained if token.type == "user")} - {""}
     warnings += _remaining_silences(context, users)
     # The local token has the administrator's name, too, and may have written nearly everything.
-    warnings += await _remaining_resources(request, context, commits, users - {ADMIN.name})
+    warnings += await _remaining_resources(request, context, users - {ADMIN.name})
     instances = [f"{instance.mesh}/{instance.name}" for instance, _ in ended if has_mtls(view, instance.mesh)]
     return RevokedTokens(warnings, issued, instances)
 
@@ -365,10 +363,12 @@ def _remaining_members(view: View, tokens: Sequence[IssuedToken]) -> Iterator[st
             )
 
 
-async def _remaining_resources(
-    request: web.Request, context: Context, commits: Commits, users: set[str]
-) -> list[str]:
-    written = await asyncio.to_thread(written_by, context.live.view, commits, users) if users else []
+async def _remaining_resources(request: web.Request, context: Context, users: set[str]) -> list[str]:
+    keys: set[ResourceKey] = set()
+    for user in users:
+        async for revision in context.trail.revisions(Filter(actor=user), with_values=False):
+            keys.update(ResourceKey(*change.key) for change in revision.changes if not revision.copied_by)
+    written = sorted(key for key in keys if context.live.view.get(*key) is not None)
     # Kinds without a path are internal records and silences, which have warnings of their own.
     visible = [
         key for key in written if KINDS[key.kind].path and may_see(request, context, KINDS[key.kind], key)

@@ -5,7 +5,6 @@ import asyncio
 from cp.api.administration.revocation_lists import TITLE
 from cp.api.context import Context
 from cp.auth.issued.holders import Holder, has_revoked_token, holders
-from cp.auth.issued.obtained import Commits
 from cp.auth.revocations import Revocations
 from cp.http_errors import Problem
 from cp.proxies.lifecycle.revoked_tokens import RECONNECT_AT_GLOBAL_S
@@ -21,9 +20,7 @@ _POLL_S = 0.1
 _NAMES_SHOWN = 50
 
 
-async def until_refused(
-    context: Context, commits: Commits, tokens: Revocations, meshes: set[str]
-) -> list[Holder]:
+async def until_refused(context: Context, tokens: Revocations, meshes: set[str]) -> list[Holder]:
     """Return the holders of revoked tokens, once the certificates of all that have no other token are revoked.
 
     Args:
@@ -33,11 +30,11 @@ async def until_refused(
     Raises:
         Problem: Some certificates are still valid.
     """
-    view = context.live.view
+    view, departed = context.live.view, list(context.live.history.departed)
     zone = "" if context.config.mode == "global" else context.zone
     names = [mesh.name for mesh in MESH.list(view) if "" in meshes or mesh.name in meshes]
     found = await asyncio.to_thread(
-        lambda: [holder for mesh in names for holder in holders(view, commits, mesh, zone)]
+        lambda: [holder for mesh in names for holder in holders(view, departed, mesh, zone)]
     )
     found = [
         holder

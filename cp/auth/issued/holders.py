@@ -1,9 +1,8 @@
 """Find the token with which each instance last connected, and so obtained its certificates. There is no I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 from typing import NamedTuple
 
-from cp.auth.issued.obtained import Commits
 from cp.auth.tokens import of_proxies, read_revocations
 from mesh.kinds.security.revoked_certificates import egress_instance
 from mesh.kinds.security.revoked_instances import Instance, instance_id
@@ -30,17 +29,18 @@ class Holder(NamedTuple):
         return instance_id(self.instance.id, credential_in(self.insight).id, *last_stream)
 
 
-def holders(view: View, commits: Commits, mesh: str, zone: str) -> list[Holder]:
+def holders(view: View, departed: Iterable[Resource], mesh: str, zone: str) -> list[Holder]:
     """Return the instances that may have a certificate of a mesh, those that still have an insight first.
 
     Args:
+        departed: The insights that were deleted, newest first.
         zone: The zone of this control plane; "" on Global.
     """
     scopes = [(_OF_DATAPLANE, mesh), *([(OF_EGRESS, "")] if has_mesh_ca(view, mesh) else [])]
     current = (insight for scope in scopes for insight in view.list(*scope))
     found: dict[Instance, Resource] = {}
     # A proxy that has deregistered still has its certificate. If another has taken its name, that one decides.
-    for insight in (*current, *_deleted(commits, scopes)):
+    for insight in (*current, *(last for last in departed if (last.kind, last.mesh) in scopes)):
         token = credential_in(insight)
         own_zone = zone or insight.zone
         if insight.kind == OF_EGRESS:
@@ -54,11 +54,3 @@ def has_revoked_token(reader: Reader, insight: Resource) -> bool:
     """Return whether a proxy last connected with a token that is revoked here, or that its zone reports as revoked."""
     token = credential_in(insight)
     return token.revoked or read_revocations(reader, of_proxies(insight.mesh)).covers(token.claims)
-
-
-def _deleted(commits: Commits, scopes: list[tuple[str, str]]) -> Iterator[Resource]:
-    for before, entry in reversed(commits):
-        for event in entry.commit.events:
-            is_deleted = event.value is None and (event.key.kind, event.key.mesh) in scopes
-            if is_deleted and (insight := before.get(*event.key)):
-                yield insight

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from cp.runtime.view.history import Entry
 from mesh import records
 from mesh.kinds.observability.silences import GLOBAL_SILENCE, MESH_SILENCE, SilenceSpec
 from mesh.reader import Reader
@@ -14,7 +13,6 @@ from mesh.records import ISSUED_TOKEN
 from mesh.records.record import Record
 from mesh.records.tokens import IssuedToken
 from mesh.resource import Resource, ResourceKey
-from mesh.view import View
 
 # The internal records with which an operator grants access or overrides a safeguard. `{}` is the record's suffix.
 _DECISIONS: tuple[tuple[Record[Any], str], ...] = (
@@ -27,8 +25,6 @@ _DECISIONS: tuple[tuple[Record[Any], str], ...] = (
     (records.MTLS_SKIPPED, "the proxies skipped in the mTLS switch of mesh {}"),
     (records.ROLLOUT_RUNS, "a rollout in mesh {}"),
 )
-Commits = Sequence[tuple[View, Entry]]
-"""The retained commits, oldest first, each with the view before it."""
 
 
 def descendants(reader: Reader, token_ids: Iterable[str]) -> list[IssuedToken]:
@@ -43,13 +39,6 @@ def descendants(reader: Reader, token_ids: Iterable[str]) -> list[IssuedToken]:
         found += generation
         parents += [token.id for token in generation]
     return found
-
-
-def written_by(view: View, commits: Commits, users: set[str]) -> list[ResourceKey]:
-    """Return the existing resources and records that one of these users has written in the retained history."""
-    events = (event for _, entry in commits for event in entry.commit.events)
-    keys = {ResourceKey(*event.key) for event in events if event.actor in users}
-    return sorted(key for key in keys if view.get(*key) is not None)
 
 
 def describe_decisions(keys: Iterable[ResourceKey]) -> Iterator[str]:

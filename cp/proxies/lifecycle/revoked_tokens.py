@@ -86,9 +86,9 @@ class _RevokedTokens:
         if view.get("Mesh", "", mesh) is None:
             return None
         live = self._context.live
-        commits = list(live.history.oldest_first(live.history.base_index))
+        departed = list(live.history.departed)
         zone = "" if self._is_global else zone_name(self._context.config, view)
-        known = await asyncio.to_thread(holders, view, commits, mesh, zone)
+        known = await asyncio.to_thread(holders, view, departed, mesh, zone)
         revoked = [
             holder
             for holder in known

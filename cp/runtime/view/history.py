@@ -1,17 +1,19 @@
 """Keep a bounded window of the most recent commits, each with the view that resulted from it.
 
 Views share structure, so keeping one per commit costs about as much memory as the commit changed. The window serves
-three kinds of requests: the state at an index (`?at=`), the events after an index (watches that resume), and who
-changed what (`/history`). A request for an index before the window raises `Compacted`; the result is never guessed.
+the state at an index (`?at=`), and the events after an index (watches and zones that resume). A request for an index
+before the window raises `Compacted`; the result is never guessed. Users' changes last longer, in cp/trail.
 """
 
 from __future__ import annotations
 
 import bisect
+from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from cp.limits import HISTORY_BYTES_MAX, HISTORY_COMMITS_MAX
+from cp.limits import DEPARTED_INSIGHTS_MAX, HISTORY_BYTES_MAX, HISTORY_COMMITS_MAX
+from mesh.resource import Resource
 from mesh.view import View
 from raftstore.errors import Compacted
 from raftstore.types import Commit
@@ -23,6 +25,7 @@ _COMMIT_BYTES, _EVENT_BYTES = 2_000, 1_500
 _CONTAINER_BYTES = 50
 # Dropped entries are freed once they make up more than 1/_DROPPED_SHARE of the list.
 _DROPPED_SHARE = 200
+_WITH_CERTIFICATES = ("DataplaneInsight", "ZoneEgressInsight")
 
 
 class Entry(NamedTuple):
@@ -45,6 +48,10 @@ class History:
 
     Args:
         base: The view before the first commit.
+
+    Attributes:
+        departed: The last insights of proxies that were deleted, newest first, also from before the window. They say
+            which certificates to revoke along with a token, so other proxies' statuses must not push them out.
     """
 
     def __init__(
@@ -60,6 +67,7 @@ class History:
         self._entries: list[Entry] = []
         self._start = 0  # the position of the oldest retained entry; earlier ones are freed in batches
         self._bytes = 0
+        self.departed: deque[Resource] = deque(maxlen=DEPARTED_INSIGHTS_MAX)
         self._commits_max = commits_max
         self._bytes_max = bytes_max
 
@@ -76,6 +84,13 @@ class History:
         size = _memory_bytes(commit)
         previous = self._entries[-1].view if len(self) else self._base
         previous.release_order({(event.key.kind, event.key.mesh) for event in commit.events})
+        for event in commit.events:
+            if (
+                event.value is None
+                and event.key.kind in _WITH_CERTIFICATES
+                and (last := previous.get(*event.key))
+            ):
+                self.departed.appendleft(last)
         last_ms = self._entries[-1].time_ms if len(self) else self._base_time_ms or 0
         time_ms = max((event.time_ms for event in commit.events), default=0)
         self._entries.append(Entry(commit, view, size, max(last_ms, time_ms)))

@@ -92,3 +92,13 @@ def test_history_memory_stays_near_its_byte_limit_even_if_every_version_is_liste
     finally:
         tracemalloc.stop()
     assert 0.7 * limit < most < 1.3 * limit
+
+
+def test_the_insight_of_a_departed_proxy_outlasts_the_window() -> None:
+    insight = Resource("DataplaneInsight", "default", "web", version=1)
+    history = History(View.of([insight], 1), commits_max=1)
+    deletion = Event(2, 1, 0, "", "", "", "", Op.DELETE, Key(*insight.key), None, 1, 0)
+    history.append(Commit(2, (deletion,)), view(2))
+    for index in (3, 4):
+        history.append(commit(index), view(index))
+    assert (history.base_index, list(history.departed)) == (3, [insight])
