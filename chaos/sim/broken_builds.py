@@ -25,6 +25,7 @@ from raftstore.log.disk import Disk
 from raftstore.state.feed import Feed, Reader
 from raftstore.state.records import Requests, State
 from raftstore.state.snapshot import prune
+from raftstore.state.trail import LISTED
 from raftstore.types import FeedItem
 
 # pysyncobj's default for leaderFallbackTimeout, in seconds.
@@ -226,6 +227,16 @@ class _SnapshotsForgetRequests(SmallWrites):
         return replace(super()._state(), requests=Requests())
 
 
+class _SnapshotsOmitTheTrail(SmallWrites):
+    """Snapshots contain only what the feed does, so the audit trail ends at each restart."""
+
+    def _state(self) -> State:
+        state = super()._state()
+        for record in list(state.scan(LISTED)):
+            state = replace(state, records=state.records.delete(record.key))
+        return state
+
+
 STOCK = Build("message-filter-off", node=StockNode)
 BROKEN: tuple[Build, ...] = (
     STOCK,
@@ -240,6 +251,7 @@ BROKEN: tuple[Build, ...] = (
     Build("stale-read-served-as-linearizable", node=_with(read=_NoReadQuorum)),
     Build("no-conflict-test", node=_with(append=_NoConflictTest)),
     Build("snapshots-forget-requests", compactor=_SnapshotsForgetRequests),
+    Build("snapshots-omit-the-trail", compactor=_SnapshotsOmitTheTrail),
     Build("read-ids-repeat", node=_with(read=_ReadIdsRepeat)),
     Build("two-changes-at-once", node=_TwoChangesAtOnce),
     Build("no-pre-vote", node=_with(election=_NoPreVote)),

@@ -15,6 +15,7 @@ from chaos.sim.schedules.directed_disks import (
     corrupt_log,
     rejoin_with_snapshot,
     retry_after_snapshot,
+    trail_after_snapshot,
     snapshot_superseded_while_written,
     torn_batch_before_a_new_segment,
 )
@@ -368,6 +369,7 @@ SCENARIOS: dict[str, Scenario] = {
         delayed_replies_after_a_lost_quorum,
         retry_after_a_lost_answer,
         retry_after_snapshot,
+        trail_after_snapshot,
         rejoin_with_snapshot,
         snapshot_superseded_while_written,
         torn_batch_before_a_new_segment,

@@ -30,6 +30,22 @@ def retry_after_snapshot(cluster: Cluster) -> None:
 
 
 @directed("ABC")
+def trail_after_snapshot(cluster: Cluster) -> None:
+    """Snapshots contain the audit trail: it is whole after a restart from a snapshot."""
+    for request_id in ("first", "second"):
+        cluster.clients.submit(request_id, "r", "A")
+        cluster.run(0.5)
+    for host in cluster.running():
+        cluster.take_snapshot(host.id)
+    for voter in "ABC":
+        cluster.stop(voter)
+    for voter in "ABC":
+        cluster.start(voter)
+    cluster.elect()
+    cluster.checker.check_trails()
+
+
+@directed("ABC")
 def rejoin_with_snapshot(cluster: Cluster) -> None:
     """A voter that needs compacted entries after a restart gets a snapshot, without an election."""
     cluster.stop("C")

@@ -15,9 +15,13 @@ from chaos.sim.world.invariants import (
     NotDurable,
     NotFenced,
     NotLinearizable,
+    TrailBroken,
     TwoLeaders,
 )
+from raftstore.codec import decode_revision
 from raftstore.consensus.core import LEADER
+from raftstore.state.trail import LISTED
+from raftstore.types import Key
 
 # The clock advances in steps of 0.01 s, so intervals can be measured slightly too long.
 STEP_SLACK_S = 0.03
@@ -142,7 +146,27 @@ class Checker:
         for each in leader.replicates_to():
             if self._hosts[each].machine.state.digest() != leader.machine.state.digest():
                 raise NotConverged(f"{each} and {leader.id} differ at index {leader.node.applied_index}")
+        self.check_trails()
         try:
             check(self._history.operations)
         except Linearizable as found:
             raise NotLinearizable(str(found)) from found
+
+    def check_trails(self) -> None:
+        """Compare each running replica's audit trail with the writes of registers in the committed log."""
+        log, values = self._observed.log, dict[Key, bytes]()
+        written = []
+        for event in (event for index in log.indexes for event in log.commits[index].events):
+            if event.key.kind == "Register":
+                written.append((event.index, event.request_id, values.get(event.key, b""), event.value))
+                values[event.key] = event.value or b""
+        for host in self._hosts.running():
+            state = host.machine.state
+            revisions = (decode_revision(r.value) for r in sorted(state.scan(LISTED), key=lambda r: r.key))
+            found = [(r.index, r.request_id, r.changes[-1].before, r.changes[-1].after) for r in revisions]
+            expected = [write for write in written if write[0] <= state.index]
+            if found != expected:
+                wrong = sorted(set(found) ^ set(expected))[:3]
+                raise TrailBroken(
+                    f"{host.id} has {len(found)} of {len(expected)} revisions; these differ: {wrong}"
+                )

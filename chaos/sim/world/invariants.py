@@ -68,6 +68,10 @@ class FeedBroken(Violation):
     """Ordered, Unique, Atomic, Reliable, Bookmarkable: a watch delivers the complete log in order."""
 
 
+class TrailBroken(Violation):
+    """Audited: each replica's audit trail has every applied write of a client once, with its former value."""
+
+
 class NotLinearizable(Violation):
     """Linearizable: there is an order of all operations on a register that explains their results."""
 
@@ -184,7 +188,7 @@ class Observations:
             first = self._effects.setdefault(event.request_id, index)
             if first != index:
                 raise NotExactlyOnce(f"{event.request_id} was applied at {first}, and on {node} at {index}")
-        if not self.log.add(index, applied.events):
+        if not self.log.add(index, applied.events, applied.revisions):
             raise CommitChanged(
                 f"entry {index} has other events on {node} than on the first replica that applied it"
             )

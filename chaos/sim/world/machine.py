@@ -2,7 +2,7 @@
 
 Each write of the simulation puts a key that contains its request id. So the version of that record is
 the index at which the write was applied, and a write that is applied twice is detected. A client's
-write also puts one of a few registers, which other clients write and read, too.
+write also puts one of a few registers, which other clients write and read, too. It is recorded in the audit trail.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import lru_cache
 from raftstore.codec import encode_batch, encode_txn
 from raftstore.state.machine import Applied, StateMachine
 from raftstore.state.records import Requests
-from raftstore.types import Key, Put, Txn, VersionIs
+from raftstore.types import Audit, Key, Put, Txn, VersionIs
 
 CLUSTER_ID = "51" * 16
 
@@ -41,7 +41,9 @@ def txn_of(request_id: str, register: str, expected: int | None) -> bytes:
     preconditions = () if expected is None else (VersionIs(register_key(register), expected),)
     value = request_id.encode()
     writes = (Put(key_of(request_id), value), Put(register_key(register), value))
-    return encode_txn(Txn(writes=writes, preconditions=preconditions, request_id=request_id, via="sim"))
+    return encode_txn(
+        Txn(writes=writes, preconditions=preconditions, request_id=request_id, via="sim", audit=Audit())
+    )
 
 
 class SimMachine(StateMachine):

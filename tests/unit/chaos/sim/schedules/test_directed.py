@@ -24,6 +24,7 @@ from chaos.sim.world.invariants import (
     NotExactlyOnce,
     NotFenced,
     StaleRead,
+    TrailBroken,
     TwoVotes,
     Violation,
 )
@@ -61,6 +62,7 @@ SCHEDULE_OF_BUILD: dict[str, tuple[str, type[Violation]]] = {
     "stale-read-served-as-linearizable": ("read_from_deposed_leader", StaleRead),
     "no-conflict-test": ("repeated_append", IndexDecreased),
     "snapshots-forget-requests": ("retry_after_snapshot", NotExactlyOnce),
+    "snapshots-omit-the-trail": ("trail_after_snapshot", TrailBroken),
     "read-ids-repeat": ("delayed_read_reply_after_a_restart", StaleRead),
     "two-changes-at-once": ("overlapping_changes", CommittedEntryMissing),
     "no-pre-vote": ("deaf_follower", Disrupted),
