@@ -2,7 +2,8 @@
 
 marking     decides which transactions the store records, and keeps keys out of the recorded values
 segments    the format: single revisions, and the compressed chunks that replace them
-reading     finds revisions by range and filter
+filters     selects changes by range, key, author and text
+reading     finds the revisions that match a filter
 window      derives revisions from the recent commits, until an upgraded cluster has its trail
 keeper      on the leader: compresses revisions, and deletes the oldest chunks
 capacity    forecasts whether the size limit will shorten the trail

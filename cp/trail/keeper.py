@@ -9,11 +9,15 @@ import contextlib
 import logging
 from collections.abc import Sequence
 
+from prometheus_client import Gauge
+
+from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR, request_id
-from cp.runtime.reconciliation.controller import Context, Controller, single_key
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.settings.schema import HistorySettings
 from cp.runtime.view.live import LiveView
 from cp.trail import window
+from cp.trail.capacity import size_warning
 from cp.trail.reading import Moved, Trail
 from cp.trail.segments import (
     CHUNK_BYTES,
@@ -78,7 +82,7 @@ class Keeper:
                     await self._compress(run)
                 for chunk in contents.chunks:
                     if chunk.version < before:
-                        keys = [chunk.key, *chunk.value_keys]
+                        keys = [chunk.key, *chunk.body_keys]
                         writes = list(map(Put, keys, await self._trail.read(keys), strict=True))
                         await self._submit(writes, VersionIs(chunk.key, chunk.version))
                 return
@@ -138,7 +142,7 @@ class Keeper:
                         "deleting the %d oldest changes of the history, for history.maxSizeMib", chunk.parts
                     )
                 later = Beginning(index_of(chunk.last), max(chunk.last_ms, beginning.time_ms))
-                gone = map(Delete, (chunk.key, *chunk.value_keys, beginning.key))
+                gone = map(Delete, (chunk.key, *chunk.body_keys, beginning.key))
                 await self._submit([*gone, Put(later.key, b"")], Exists(chunk.key))
                 excess, beginning = excess - chunk.size, later
 
@@ -165,14 +169,24 @@ class Keeper:
             raise Moved
 
 
+def _gauges(metrics: Metrics) -> tuple[Gauge, Gauge]:
+    warning = "1 if history.maxSizeMib is about to delete changes before history.maxAge, or does."
+    return (
+        Gauge("history_bytes", "The stored size of the users' changes.", registry=metrics.registry),
+        Gauge("history_filling_up", warning, registry=metrics.registry),
+    )
+
+
 class _Schedule:
-    """The state of the controller: it runs the keeper whenever enough has been written for a chunk."""
+    """The state of the controller. Whenever a chunk is full, the leader runs the keeper, and each replica measures."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._keeper = context.services.get(Keeper)
         self._revisions = self._bytes = 0
+        self._size, self._filling_up = context.services.get_or_create(_gauges, context.services.get(Metrics))
         context.on_stop(context.live.subscribe(self._count))
+        context.on_stop(context.leadership.subscribe(context.enqueue))
 
     def _count(self, view: View, changes: Changes, commit: Commit | None) -> None:
         if commit is None or not commit.revisions:
@@ -186,13 +200,24 @@ class _Schedule:
 
     async def reconcile(self, key: None, view: View, now: float) -> float:
         """Maintain the trail, and return when to look again."""
-        pause_s = min(LOOK_S, self._context.config.history.max_age / 10)
+        context, settings = self._context, self._context.config.history
+        pause_s = min(LOOK_S, settings.max_age / 10)
         try:
-            await self._keeper.maintain()
+            if context.leadership.is_leader:
+                await self._keeper.maintain()
+            contents = await context.services.get(Trail).contents()
+            self._size.set(contents.size)
+            self._filling_up.set(bool(size_warning(contents, settings, context.live.clock.now())))
         except StoreError as error:
             log.info("the history could not be compressed: %s; retrying", error)
             pause_s = RETRY_S
         return asyncio.get_running_loop().time() + pause_s
 
 
-CONTROLLER = Controller(name="history", state=_Schedule, resync=single_key, reconcile=_Schedule.reconcile)
+CONTROLLER = Controller(
+    name="history",
+    runs_on=Placement.FIRST_WORKER,
+    state=_Schedule,
+    resync=single_key,
+    reconcile=_Schedule.reconcile,
+)

@@ -25,6 +25,7 @@ from raftstore.types import Audit, Author, DeleteScope, Key, Mask, Put, Txn
 GLOBAL_ACTOR = "mesh-system:global"
 # What the control plane derives or proxies report. A user's transaction may delete it along with its subject.
 STATUS_KINDS = frozenset(kind for kind in KINDS if kind.endswith("Insight")) | {"ZoneServices"}
+_DERIVED_FROM_KUBERNETES = STATUS_KINDS | {RECORD_KIND}
 _MASKED_KINDS = frozenset(filter(may_hold_keys, KINDS))
 _MACHINES = frozenset({"", CONTROL_PLANE_ACTOR, "mesh-system:restore", "enrollment"})
 # An estimate of the encoding overhead of a write with its precondition, or of a mask.
@@ -56,7 +57,13 @@ def marked(txn: Txn, view: View, *, witness: int, is_zone: bool) -> Txn:
         kinds.update(KINDS if isinstance(write, DeleteScope) else (write.key.kind,))
     masked = tuple(sorted(kinds & _MASKED_KINDS))
     masks = tuple(_masks(txn, view)) if masked else ()
-    skipped = tuple(sorted(kind for kind in kinds if kind in STATUS_KINDS or kind not in KINDS))
+    # The internal records from Kubernetes follow pods, such as the endpoints of a Gateway's backend.
+    derived = (
+        _DERIVED_FROM_KUBERNETES
+        if txn.actor.partition(":")[0] == "kubernetes" and not txn.audit
+        else STATUS_KINDS
+    )
+    skipped = tuple(sorted(kind for kind in kinds if kind in derived or kind not in KINDS))
     return replace(txn, audit=Audit(witness, skipped, masked, masks, audit.authors))
 
 

@@ -3,69 +3,38 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, replace
-from itertools import batched
+from dataclasses import replace
+from itertools import batched, groupby, takewhile
 from typing import NamedTuple
 
 from msgspec import structs
 
 from cp.runtime.view.live import LiveView
 from cp.trail import window
+from cp.trail.filters import Filter as Filter
+from cp.trail.filters import Matcher
 from cp.trail.segments import (
     CHUNK_PARTS,
     Beginning,
     Chunk,
     Contents,
+    Heads,
     Part,
-    Values,
     contents_of,
+    heads_of,
     index_of,
     read_heads,
+    read_parts,
     runs_of,
 )
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
 from mesh.features import Feature
 from mesh.resource import Resource, ResourceKey
-from raftstore.codec import INDEX_MAX, decode_revision, pack
+from raftstore.codec import decode_revision
 from raftstore.port import Store
 from raftstore.state.trail import key_of, without_values
 from raftstore.types import Change, Key, Revision
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Filter:
-    """Selects changes. An empty field selects all.
-
-    Attributes:
-        after, until: The range of log indexes, which excludes the first and includes the second.
-        after_ms, until_ms: The same for Unix milliseconds.
-        mesh: Selects the Mesh itself, too.
-        keys: Called for each key that the other fields select. Its result may change during a read.
-        text: A part of "KIND NAME ACTOR CAUSE", in lower case.
-        is_whole: Whether a revision with a matching change comes with its other changes, too.
-    """
-
-    after: int = 0
-    until: int | None = None
-    after_ms: int | None = None
-    until_ms: int | None = None
-    kind: str = ""
-    mesh: str = ""
-    name: str = ""
-    actor: str = ""
-    keys: Callable[[Key], bool] | None = None
-    text: str = ""
-    is_whole: bool = False
-
-    def has_key(self, key: Key) -> bool:
-        """Return whether the fields that concern keys select this one."""
-        return (
-            (not self.name or self.name == key.name)
-            and (not self.kind or self.kind == key.kind)
-            and (not self.mesh or self.mesh == (key.name if key.kind == "Mesh" else key.mesh))
-            and (self.keys is None or self.keys(key))
-        )
 
 
 class Segment(NamedTuple):
@@ -82,57 +51,11 @@ class Moved(Exception):
     """A listed record is gone, because the leader has compressed or deleted it meanwhile."""
 
 
-class _Matcher:
-    """Applies a filter during one read."""
+class _Match(NamedTuple):
+    """The number of matching changes in a chunk or run, and the parts with them, oldest first, if they were read."""
 
-    def __init__(self, wanted: Filter) -> None:
-        self._wanted = wanted
-        self._indexes = wanted.after, INDEX_MAX if wanted.until is None else wanted.until
-        self._times = (
-            -1 if wanted.after_ms is None else wanted.after_ms,
-            INDEX_MAX if wanted.until_ms is None else wanted.until_ms,
-        )
-        self._has_keys = bool(wanted.kind or wanted.mesh or wanted.name or wanted.keys)
-        self._is_wanted = wanted.has_key
-        self.needles = [pack(text) for text in (wanted.name, wanted.actor, wanted.mesh, wanted.kind) if text]
-
-    def overlaps(self, first: str, last: str, first_ms: int = 0, last_ms: int = INDEX_MAX) -> bool:
-        """Return whether anything between two parts, and between two times, may match."""
-        (after, until), (after_ms, until_ms) = self._indexes, self._times
-        return (
-            index_of(last) > after
-            and index_of(first) <= until
-            and last_ms > after_ms
-            and first_ms <= until_ms
-        )
-
-    def numbers(self, parts: Sequence[Revision]) -> list[int]:
-        """Return the positions of the parts that have a matching change."""
-        (after, until), (after_ms, until_ms), actor = self._indexes, self._times, self._wanted.actor
-        by_change = self._has_keys or self._wanted.text
-        return [
-            number
-            for number, part in enumerate(parts)
-            if after < part.index <= until
-            and after_ms < part.time_ms <= until_ms
-            and (not actor or part.actor == actor)
-            and (not by_change or self.changes(part))
-        ]
-
-    def changes(self, part: Revision) -> Sequence[Change]:
-        """Return the changes of a part whose keys match."""
-        changes: Sequence[Change] = part.changes
-        if self._has_keys:
-            changes = [change for change in changes if self._is_wanted(change.key)]
-        if text := self._wanted.text:
-            origin = f"{part.actor} {part.cause}"
-            changes = [c for c in changes if text in f"{c.key.kind} {c.key.name} {origin}".lower()]
-        return changes
-
-    def narrowed(self, part: Revision) -> Revision:
-        """Return a part with only the changes that were asked for."""
-        changes = part.changes if self._wanted.is_whole else self.changes(part)
-        return part if len(changes) == len(part.changes) else structs.replace(part, changes=tuple(changes))
+    changes: int
+    parts: list[Revision]
 
 
 class Trail:
@@ -154,19 +77,20 @@ class Trail:
     ) -> AsyncGenerator[Revision]:
         """Yield the revisions that have matching changes, each with only those."""
         held: list[Revision] = []
-        async with aclosing(self._matching(wanted, newest_first, with_values)) as runs:
-            async for run in runs:
-                for part in run:
+        async with aclosing(self._matches(wanted, newest_first, with_parts=True)) as matches:
+            async for match in matches:
+                for part in reversed(match.parts) if newest_first else match.parts:
                     if held and (part.index != held[0].index or part.position != held[0].position):
                         yield _joined(held)
                         held = []
-                    held.append(part)
+                    held.append(part if with_values else without_values(part))
         if held:
             yield _joined(held)
 
     async def count(self, wanted: Filter = Filter()) -> int:
         """Return the number of matching changes."""
-        return sum([sum(len(p.changes) for p in run) async for run in self._matching(wanted, False, False)])
+        matches = self._matches(replace(wanted, is_whole=False), False, with_parts=False)
+        return sum([match.changes async for match in matches])
 
     async def beginning(self) -> Beginning:
         """Return the point after which the trail is complete."""
@@ -213,16 +137,16 @@ class Trail:
     def _is_in_window(self, contents: Contents) -> bool:
         return contents.is_upgraded or not Feature.AUDIT_TRAIL.is_enabled(self._live.view)
 
-    async def _matching(
-        self, wanted: Filter, newest_first: bool, with_values: bool
-    ) -> AsyncGenerator[list[Revision]]:
-        """Yield runs of matching parts in order. Other tasks run in between."""
+    async def _matches(
+        self, wanted: Filter, newest_first: bool, *, with_parts: bool
+    ) -> AsyncGenerator[_Match]:
+        """Yield what matches in each chunk or run, in order. Other tasks run in between."""
         contents = await self.contents()
         if self._is_in_window(contents):
-            async for found in self._in_window(wanted, newest_first, with_values):
-                yield found
+            async for match in self._in_window(wanted, newest_first):
+                yield match
             return
-        matcher = _Matcher(replace(wanted, after=max(wanted.after, contents.beginning.log_index)))
+        matcher = Matcher(replace(wanted, after=max(wanted.after, contents.beginning.log_index)))
         done = ""  # the name of the last part that was searched
         sources = _sources(contents, newest_first)
         while sources:
@@ -231,44 +155,43 @@ class Trail:
             is_done = done and (first >= done if newest_first else last <= done)
             if is_done or not matcher.overlaps(first, last, *times):
                 continue
+            is_partly_done = first <= done <= last  # a new chunk has replaced runs that were searched
             try:
-                found = await self._search(source, matcher, with_values)
+                match = await self._search(source, matcher, with_parts or is_partly_done)
             except Moved:
                 sources = _sources(await self.contents(), newest_first)
                 continue
-            if first <= done <= last:
-                names = ((key_of(part).name, part) for part in found)
-                found = [part for name, part in names if (name < done if newest_first else name > done)]
+            if is_partly_done:
+                named = ((key_of(part).name, part) for part in match.parts)
+                match = _match_of(
+                    [part for name, part in named if (name < done if newest_first else name > done)]
+                )
             done = first if newest_first else last
-            yield found[::-1] if newest_first else found
+            yield match
             await asyncio.sleep(0)
 
-    async def _search(
-        self, source: Chunk | Sequence[Part], matcher: _Matcher, with_values: bool
-    ) -> list[Revision]:
-        """Return the matching parts of a chunk or a run, oldest first. Raises Moved."""
+    async def _search(self, source: Chunk | Sequence[Part], matcher: Matcher, with_parts: bool) -> _Match:
+        """Return what matches in a chunk or a run. Raises Moved."""
         if not isinstance(source, Chunk):
-            parts = list(map(decode_revision, await self.read([part.key for part in source])))
-            shown = self.decrypted if with_values else without_values
-            return [shown(matcher.narrowed(parts[number])) for number in matcher.numbers(parts)]
-        (stored,) = await self.read([source.key])
-        heads = read_heads(stored, matcher.needles)
-        numbers = matcher.numbers(heads)
-        if not numbers or not with_values:
-            return [matcher.narrowed(heads[number]) for number in numbers]
-        values = Values(await self.read(source.value_keys))
-        return [matcher.narrowed(values.added_to(number, heads[number])) for number in numbers]
+            stored = await self.read([part.key for part in source])
+            return _match_in([self.decrypted(decode_revision(value)) for value in stored], matcher)
+        heads = read_heads(*await self.read([source.key]))
+        rows = matcher.rows(heads)
+        if not rows or not with_parts:
+            return _Match(len(rows), [])
+        by_part = _by_part(heads, rows)
+        parts = zip(read_parts(await self.read(source.body_keys), by_part), by_part.values(), strict=True)
+        return _Match(len(rows), [matcher.narrowed(part, heads, own) for part, own in parts])
 
-    async def _in_window(
-        self, wanted: Filter, newest_first: bool, with_values: bool
-    ) -> AsyncGenerator[list[Revision]]:
-        history, matcher = self._live.history, _Matcher(wanted)
-        commits = list(history.oldest_first(max(wanted.after, history.base_index)))
-        runs = list(batched(commits, CHUNK_PARTS, strict=False))
+    async def _in_window(self, wanted: Filter, newest_first: bool) -> AsyncGenerator[_Match]:
+        history, matcher = self._live.history, Matcher(wanted)
+        until = self._live.index if wanted.until is None else wanted.until
+        commits = history.oldest_first(max(wanted.after, history.base_index))
+        runs = list(
+            batched(takewhile(lambda c: c[1].commit.index <= until, commits), CHUNK_PARTS, strict=False)
+        )
         for run in reversed(runs) if newest_first else runs:
-            parts = [part for commit in run for part in window.revisions_in(*commit, with_values=with_values)]
-            found = [matcher.narrowed(parts[number]) for number in matcher.numbers(parts)]
-            yield found[::-1] if newest_first else found
+            yield _match_in([part for commit in run for part in window.revisions_in(*commit)], matcher)
             await asyncio.sleep(0)
 
 
@@ -302,3 +225,18 @@ def _joined(parts: list[Revision]) -> Revision:
         return parts[0]
     parts.sort(key=lambda part: part.part)
     return structs.replace(parts[0], changes=tuple(change for part in parts for change in part.changes))
+
+
+def _by_part(heads: Heads, rows: Sequence[int]) -> dict[int, list[int]]:
+    return {number: list(own) for number, own in groupby(rows, heads.owners.__getitem__)}
+
+
+def _match_in(parts: Sequence[Revision], matcher: Matcher) -> _Match:
+    heads = heads_of(parts)
+    rows = matcher.rows(heads)
+    by_part = _by_part(heads, rows)
+    return _Match(len(rows), [matcher.narrowed(parts[number], heads, own) for number, own in by_part.items()])
+
+
+def _match_of(parts: list[Revision]) -> _Match:
+    return _Match(sum(len(part.changes) for part in parts), parts)

@@ -1,25 +1,26 @@
 """The format of the audit trail's records. There is no I/O.
 
 The store writes each revision as one or more *parts* (raftstore/state/trail.py). The leader later replaces the oldest
-parts with a *chunk*. Its heads say who changed which keys, and are compressed apart from its values, so that a search
+parts with a *chunk*. Its heads say who changed which keys, and are compressed apart from its body, so that a search
 reads only the former. All that is needed to choose records is in their names:
 
     PART                                            a part: INDEX.POSITION.NUMBER
     PART~PART~FIRST_MS~LAST_MS~PARTS~BYTES~PIECES   the heads of the chunk from one part to another
-    (mesh /values) PART~NUMBER                      a piece of the values of the chunk that begins with this part
+    (mesh /bodies) PART~NUMBER                      a piece of the body of the chunk that begins with this part
     begin~INDEX~TIME_MS                             changes up to this index may be missing
     upgraded                                        the changes before cluster version 7 are still to be copied
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from compression import zstd
+from itertools import batched, groupby
 from typing import NamedTuple
 
 import msgspec
 
-from raftstore.codec import decode_revisions, pack
+from raftstore.codec import pack
 from raftstore.limits import KIB
-from raftstore.state.trail import KIND, key_of, without_values
+from raftstore.state.trail import KIND, key_of
 from raftstore.types import Key, Put, Revision, TrailListing
 
 UPGRADED = Key(KIND, "", "upgraded")
@@ -29,8 +30,8 @@ CHUNK_PARTS, CHUNK_BYTES = 256, 768 * KIB
 _PIECE_BYTES = 1000 * KIB
 # Begins each piece, whose first byte could otherwise be the mark of an encrypted value.
 _PIECE_FORMAT = b"\x01"
-_split_values = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
-_decode_values = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
+# The parts of a chunk that are compressed together. More would take less space, but longer to read one.
+_BLOCK_PARTS = 32
 
 
 class Beginning(NamedTuple):
@@ -62,7 +63,7 @@ class Chunk(NamedTuple):
     Attributes:
         first, last: The names of its first and last part.
         first_ms, last_ms: The earliest and the latest time in it. Leaders' clocks differ, so times are not in order.
-        size: The bytes of its heads and values.
+        size: The bytes of its heads and body.
         version: The log index at which it was written.
     """
 
@@ -81,8 +82,8 @@ class Chunk(NamedTuple):
         return Key(KIND, "", "~".join(map(str, self[:-1])))
 
     @property
-    def value_keys(self) -> list[Key]:
-        return [Key(KIND, "/values", f"{self.first}~{number}") for number in range(self.pieces)]
+    def body_keys(self) -> list[Key]:
+        return [Key(KIND, "/bodies", f"{self.first}~{number}") for number in range(self.pieces)]
 
 
 class Contents(NamedTuple):
@@ -137,31 +138,61 @@ def runs_of(parts: Sequence[Part], bytes_max: int = CHUNK_BYTES) -> Iterator[Seq
         yield parts[start:]
 
 
+class Heads(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Who changed which keys in some parts. It has a list for each field, because these are quick to decode and search.
+
+    The first four have an item for each part, and the others one for each change.
+
+    Attributes:
+        owners: The position of each change's part.
+    """
+
+    indexes: list[int]
+    times_ms: list[int]
+    actors: list[str]
+    causes: list[str]
+    owners: list[int]
+    kinds: list[str]
+    meshes: list[str]
+    names: list[str]
+
+
+def heads_of(parts: Sequence[Revision]) -> Heads:
+    """Return the searchable fields of parts."""
+    keys = [change.key for part in parts for change in part.changes]
+    return Heads(
+        [part.index for part in parts],
+        [part.time_ms for part in parts],
+        [part.actor for part in parts],
+        [part.cause for part in parts],
+        [number for number, part in enumerate(parts) for _ in part.changes],
+        [key.kind for key in keys],
+        [key.mesh for key in keys],
+        [key.name for key in keys],
+    )
+
+
 def chunk_writes(parts: Sequence[Revision]) -> list[Put]:
     """Return the writes that store consecutive parts as a chunk."""
-    heads = zstd.compress(pack([without_values(part) for part in parts]))
-    values = zstd.compress(pack([[(c.before, c.after) for c in part.changes] for part in parts]))
-    pieces = [_PIECE_FORMAT + values[at : at + _PIECE_BYTES] for at in range(0, len(values), _PIECE_BYTES)]
+    heads = zstd.compress(pack(heads_of(parts)))
+    body = pack([zstd.compress(pack(block)) for block in batched(parts, _BLOCK_PARTS, strict=False)])
+    pieces = [_PIECE_FORMAT + body[at : at + _PIECE_BYTES] for at in range(0, len(body), _PIECE_BYTES)]
     times = [part.time_ms for part in parts]
     names = key_of(parts[0]).name, key_of(parts[-1]).name
-    chunk = Chunk(*names, min(times), max(times), len(parts), len(heads) + len(values), len(pieces))
-    return [Put(chunk.key, heads), *map(Put, chunk.value_keys, pieces, strict=True)]
+    chunk = Chunk(*names, min(times), max(times), len(parts), len(heads) + len(body), len(pieces))
+    return [Put(chunk.key, heads), *map(Put, chunk.body_keys, pieces, strict=True)]
 
 
-def read_heads(stored: bytes, needles: Sequence[bytes] = ()) -> Sequence[Revision]:
-    """Return a chunk's parts without values; none if one of the `needles` is nowhere in their encoding."""
-    encoded = zstd.decompress(stored)
-    return decode_revisions(encoded) if all(needle in encoded for needle in needles) else ()
+def read_heads(stored: bytes) -> Heads:
+    """Decode the first record of a chunk."""
+    return msgspec.msgpack.decode(zstd.decompress(stored), type=Heads)
 
 
-class Values:
-    """The values of a chunk, which are decoded only for the parts that need them."""
-
-    def __init__(self, pieces: Sequence[bytes]) -> None:
-        self._of_part = _split_values(zstd.decompress(b"".join(piece[1:] for piece in pieces)))
-
-    def added_to(self, number: int, head: Revision) -> Revision:
-        """Return the part at this position in the chunk, with its values."""
-        replace, pairs = msgspec.structs.replace, _decode_values(self._of_part[number])
-        changes = (replace(c, before=b, after=a) for c, (b, a) in zip(head.changes, pairs, strict=True))
-        return replace(head, changes=tuple(changes))
+def read_parts(pieces: Sequence[bytes], numbers: Iterable[int]) -> Iterator[Revision]:
+    """Yield the parts at these ascending positions of a chunk's body. Only their blocks are decompressed."""
+    blocks = msgspec.msgpack.decode(b"".join(piece[1:] for piece in pieces), type=list[bytes])
+    for block, wanted in groupby(numbers, lambda number: number // _BLOCK_PARTS):
+        encoded = msgspec.msgpack.decode(zstd.decompress(blocks[block]), type=list[msgspec.Raw])
+        yield from (
+            msgspec.msgpack.decode(encoded[number % _BLOCK_PARTS], type=Revision) for number in wanted
+        )

@@ -20,7 +20,7 @@ def beginning_of(history: History) -> Beginning:
     return Beginning(history.base_index, history.oldest_time_ms or 0)
 
 
-def revisions_in(before: View, entry: Entry, *, with_values: bool = True) -> Iterator[Revision]:
+def revisions_in(before: View, entry: Entry) -> Iterator[Revision]:
     """Yield a revision for each user's transaction in a commit."""
     transactions = groupby(entry.commit.events, lambda event: (event.request_id, event.actor, event.cause))
     for position, ((request_id, actor, cause), group) in enumerate(transactions):
@@ -28,7 +28,7 @@ def revisions_in(before: View, entry: Entry, *, with_values: bool = True) -> Ite
             continue
         if events := [event for event in group if event.key.kind not in STATUS_KINDS]:
             first = events[0]
-            changes = tuple(_change(event, before, entry.view, with_values) for event in events)
+            changes = tuple(_change(event, before, entry.view) for event in events)
             yield Revision(
                 first.index,
                 position,
@@ -44,13 +44,11 @@ def revisions_in(before: View, entry: Entry, *, with_values: bool = True) -> Ite
             )
 
 
-def _change(event: Event, before: View, after: View, with_values: bool) -> Change:
+def _change(event: Event, before: View, after: View) -> Change:
     former, is_deleted = before.get(*event.key), event.value is None
     is_redacted = bool(event.previous_version) and (former is None or substitute(former) is not None)
     created_ms = event.created_ms if event.previous_version else 0
-    values = (
-        (_kept(former), b"" if is_deleted else _kept(after.get(*event.key))) if with_values else (b"", b"")
-    )
+    values = _kept(former), b"" if is_deleted else _kept(after.get(*event.key))
     return Change(event.key, is_deleted, event.previous_version, created_ms, is_redacted, *values)
 
 

@@ -1,11 +1,14 @@
 """Changes for the audit trail, and what it stores."""
 
+import re
 from compression import zstd
 
 from chaos.memory.store import MemoryStore
 from cp.trail.reading import Filter
 from raftstore.types import Revision, Scope
 from tests.support.cp.worker import Api
+
+ZSTD_MAGIC = re.escape(b"\x28\xb5\x2f\xfd")
 
 
 def timeout(name: str, seconds: int = 1, mesh: str = "default"):
@@ -28,7 +31,5 @@ async def revisions(api: Api, **wanted) -> list[Revision]:
 def readable_trail(store: MemoryStore) -> bytes:
     """All that someone without keys can read in the trail's records."""
     values = [record.value for record in store.state.scan(Scope("trail"))]
-    frames = [
-        value[value.index(b"\x28\xb5\x2f\xfd") :] for value in values if b"\x28\xb5\x2f\xfd" in value[:5]
-    ]
-    return b"".join([*values, *map(zstd.decompress, frames)])
+    frames = [value[found.start() :] for value in values for found in re.finditer(ZSTD_MAGIC, value)]
+    return b"".join([*values, *(zstd.ZstdDecompressor().decompress(frame) for frame in frames)])

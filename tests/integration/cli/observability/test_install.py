@@ -34,10 +34,12 @@ HEALTHY = {
     "raft_disk_sync_seconds": "0.01+0",
     "raft_last_backup_timestamp_seconds": "1+0",
     "encryption_locked": "0+0",
+    "history_filling_up": "0+0",
     "external_authority_failing": "0+0",
 }
 # The only alert that fires: (on which replicas, which series differs, how).
 FAULTS = {
+    "HistoryFillingUp": ("a", "history_filling_up", "1+0"),
     "ReplicaLocked": ("a", "encryption_locked", "1+0"),
     "ExternalAuthorityFailing": ("a", "external_authority_failing", "1+0"),
     "NoQuorum": ("ab", "raft_has_quorum", "0+0"),

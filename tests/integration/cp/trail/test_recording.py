@@ -15,7 +15,7 @@ from cp.trail.keeper import Keeper
 from cp.trail.marking import marked
 from cp.trail.reading import resource_after, resource_before
 from mesh.features import version_record
-from mesh.records import RESTORE_EPOCH
+from mesh.records import CLUSTER_IP, RESTORE_EPOCH
 from mesh.records.values import Epoch
 from mesh.transactions import put_of
 from raftstore.types import Delete, Key, Record, Scope, Txn
@@ -76,6 +76,8 @@ async def test_only_writes_in_the_name_of_a_user_are_recorded(api: Api) -> None:
     ]
     for actor, cause in origins:
         await api.worker.store.submit(Txn((put_of(resource(timeout("t"))),), actor=actor, cause=cause))
+    await api.worker.store.submit(Txn((put_of(CLUSTER_IP.resource("", "s")),), actor="kubernetes"))
+    assert not await revisions(api, actor="kubernetes")
     recorded = await revisions(api, kind="MeshTimeout")
     assert {each.actor for each in recorded if not each.copied_by} == {"kubernetes:ada", "mesh-system:guard"}
 
