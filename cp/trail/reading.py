@@ -11,8 +11,7 @@ from msgspec import structs
 
 from cp.runtime.view.live import LiveView
 from cp.trail import window
-from cp.trail.filters import Filter as Filter
-from cp.trail.filters import Matcher
+from cp.trail.filters import Filter, Matcher
 from cp.trail.segments import (
     CHUNK_PARTS,
     Beginning,

@@ -15,9 +15,9 @@ from chaos.sim.schedules.directed_disks import (
     corrupt_log,
     rejoin_with_snapshot,
     retry_after_snapshot,
-    trail_after_snapshot,
     snapshot_superseded_while_written,
     torn_batch_before_a_new_segment,
+    trail_after_snapshot,
 )
 from chaos.sim.schedules.directed_feed import (
     commit_while_a_bookmark_is_due,

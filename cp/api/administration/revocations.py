@@ -42,7 +42,7 @@ from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.http_errors import Problem, bad_request
 from cp.limits import WRITE_RACES_MAX
 from cp.runtime.settings.federation import is_federated
-from cp.trail.reading import Filter
+from cp.trail.filters import Filter
 from cp.zones.claims import is_connected
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE

@@ -35,7 +35,7 @@ from cp.api.schemas import FLAG, MOMENT, PAGES, READ, TEXT, WATCH, one_of, query
 from cp.auth.rights import Right, Scope
 from cp.http_errors import bad_parameter
 from cp.limits import HISTORY_CHUNK
-from cp.trail.reading import Filter
+from cp.trail.filters import Filter
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from raftmesh_api.headers import BEGINNING_HEADER, INDEX_HEADER, OLDEST_HEADER

@@ -19,7 +19,8 @@ from cp.api.resources.restoration import WRITABLE_KINDS
 from cp.http_errors import Problem
 from cp.limits import HISTORY_SLICE
 from cp.runtime.view.history import Entry, History
-from cp.trail.reading import Filter, resource_before
+from cp.trail.filters import Filter
+from cp.trail.reading import resource_before
 from mesh.documents.codec import rfc3339
 from mesh.records import ZONE_NAME
 from mesh.resource import Resource, ResourceKey

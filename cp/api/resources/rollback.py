@@ -44,7 +44,7 @@ from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
-from cp.trail.reading import Filter
+from cp.trail.filters import Filter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
 from cp.write.review import Reviewer

@@ -50,7 +50,7 @@ from cp.auth.rights import Right, Scope
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
-from cp.trail.reading import Filter
+from cp.trail.filters import Filter
 from mesh.documents.codec import rfc3339, to_document
 from mesh.documents.field_diff import field_changes
 from mesh.records import GUARD

@@ -4,7 +4,7 @@ import re
 from compression import zstd
 
 from chaos.memory.store import MemoryStore
-from cp.trail.reading import Filter
+from cp.trail.filters import Filter
 from raftstore.types import Revision, Scope
 from tests.support.cp.worker import Api
 

@@ -17,7 +17,6 @@ from bench.peers.meshes import MeshVariant
 from bench.peers.race import Race
 from bench.zones.control_planes import ControlPlane, a_global, a_zone
 from mesh.resource import DISPLAY_NAME
-from raftstore.limits import FEED_COMMITS_MAX
 from tests.support.peers import documents
 
 PROXIES = 4
@@ -25,6 +24,8 @@ WRITES_PER_REPLACEMENT = 25
 # A leak of each policy's decoded value would be twice this.
 GROWTH_PER_WRITE_KB_MAX = 2.0
 RULES = 10
+# Enough to fill all windows with their real limits.
+FILLING_WRITES = 50_000
 SCALED_LIMITS = """
 from cp import limits as worker
 from raftstore import limits as store
@@ -96,7 +97,7 @@ def test_global_and_a_zone_level_off(tmp_path: Path, pytestconfig: pytest.Config
     (tmp_path / "sitecustomize.py").write_text(SCALED_LIMITS.format(scale=scale))
     modules = os.pathsep.join((os.getcwd(), str(tmp_path)))
     # The feed is the longest window.
-    filling = FEED_COMMITS_MAX // scale * 6 // 5
+    filling = FILLING_WRITES // scale * 6 // 5
     with (
         a_global(tmp_path, PYTHONPATH=modules) as above,
         a_zone(tmp_path, "east", above, PYTHONPATH=modules) as zone,

@@ -12,8 +12,8 @@ from chaos.stored_resources import resource
 from chaos.waiting import eventually
 from cp.runtime.provenance import ACTOR
 from cp.trail import keeper
+from cp.trail.filters import Filter
 from cp.trail.keeper import Keeper
-from cp.trail.reading import Filter
 from mesh.transactions import put_of
 from raftstore.types import Put, Txn
 from tests.support.cp.trail import put_timeout, revisions, timeout
