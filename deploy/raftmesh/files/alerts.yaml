@@ -218,6 +218,14 @@ groups:
     annotations:
       summary: Replica {{ $labels.instance }} has {{ $value | humanize1024 }}B left for its log
       description: Free up space on the file system of raft.dataDir.
+  - alert: RaftmeshHistoryFillingUp
+    expr: max by (control_plane) (history_filling_up{job="raftmesh"}) == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The history is filling up, so changes will be deleted before history.maxAge
+      description: Run `raftmesh doctor` for a forecast. Raise history.maxSizeMib, or lower history.maxAge.
   - alert: RaftmeshReplicaReadOnly
     expr: max by (control_plane, instance) (raft_read_only{job="raftmesh"}) == 1
     for: 1m
