@@ -12,8 +12,6 @@ VERSION = 7
 OLDEST_VERSION = 6
 # The cluster version of a log without a record of it: an empty one, or one of the first format.
 FIRST_VERSION = 1
-# How a cluster of an older release is upgraded.
-UPGRADE_PATH = "stop all replicas, and start them all with the new release"
 
 
 class TooOld(WrongDataDir):

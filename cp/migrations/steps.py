@@ -7,6 +7,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from kds.link_status import permissions_of
+from kds.rules.token_keys import is_private, public_key
+from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.policy.binding import BINDABLE_KINDS
 from mesh.records import LINK_POSITION, ZONE_PERMISSIONS, ZONE_TAKEOVER
@@ -43,6 +45,19 @@ def _permitted(view: View, zone: str, **fields: bool) -> Change:
     return {record.key: record}
 
 
+def _private_keys_of_global(view: View) -> Iterator[Change]:
+    """A raftmesh Global now sends only the public part of these keys. If it was restored, that change would be held."""
+    if not LINK_POSITION.all(view):
+        return
+    for secret in SECRET.list(view):
+        if (
+            secret.origin == "global"
+            and is_private(secret)
+            and isinstance(public := public_key(secret), Resource)
+        ):
+            yield {secret.key: None, public.key: public}
+
+
 def _unchecked_bindings(view: View) -> Iterator[Change]:
     """Any author could set the label of binding policies, which had no effect. It must not get one unasked."""
     for kind in BINDABLE_KINDS:
@@ -67,6 +82,7 @@ class Step(NamedTuple):
 STEPS = (
     Step(_zones_without_token, up_to=2, mode="global"),
     Step(_signing_keys_of_kuma_zones, up_to=2, mode="global"),
+    Step(_private_keys_of_global, up_to=1, mode="zone"),
     Step(_unchecked_bindings, up_to=2),
 )
 

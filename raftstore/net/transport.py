@@ -498,5 +498,5 @@ def _outdated_error(hello: Mapping[str, object]) -> str:
         return ""
     return (
         f"it runs raftmesh {hello.get('release', '0.1.0')!s:.64}, which is too old for an upgrade of one replica at a "
-        f"time: {build.UPGRADE_PATH}"
+        "time: stop all replicas, and start them all with the new release"
     )

@@ -24,7 +24,6 @@ from functools import partial
 from typing import Any
 
 from raftstore import limits
-from raftstore.build import UPGRADE_PATH
 from raftstore.consensus.leader_steps import LeaderSteps
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver, Links
@@ -218,10 +217,8 @@ class ReplicaCore:
 
         Args:
             address: The HOST:PORT at which the peer probably listens.
-            greeting: The peer's checkpoint, as it arrived in the hello frame; None if that has none.
+            greeting: The peer's checkpoint, as it arrived in the hello frame.
         """
-        if greeting is None:
-            return f"{peer} runs a release that is no longer supported: {UPGRADE_PATH}"
         try:
             checkpoint = parse(greeting, Checkpoint)
         except ValueError as error:

@@ -178,13 +178,10 @@ async def test_backups_are_restored_and_a_survivor_is_recovered(machines_directo
             shutil.rmtree(replica.data_dir)
             await replica.raftmesh("restore", BACKUP, f"--config={CONFIG}", "--user-token-key=keep")
         await asyncio.gather(*(cluster.start() for cluster in site.clusters))
-        # Global cannot tell a recovered zone from a copy of it. The first format bound no name to a cluster, but its
-        # zones have private keys, which a restored Global may not take away unasked.
-        held = "zone/east" if version > 1 else "zone/east/Secret"
-        await eventually(
-            lambda: re.search("confirm zone/east|held changes", site.global_.running.log()), held, 30
-        )
-        await site.global_.raftmesh("confirm", held, "--yes")
+        # Global cannot tell a recovered zone from a copy of it. The first format bound no name to a cluster.
+        if version > 1:
+            await eventually(lambda: "confirm zone/east" in site.global_.running.log(), "Global asks", 30)
+            await site.global_.raftmesh("confirm", "zone/east", "--yes")
         await check_is_whole(site, before, version)
         await check_meshes_work(site, manifest, waits_for_operator=[site.single, site.global_])
 
