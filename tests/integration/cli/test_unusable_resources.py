@@ -5,12 +5,11 @@ import json
 import pytest
 
 from chaos.builders import dataplane, mesh, policy
-from chaos.stored_resources import transaction_of, unvalidated
+from chaos.stored_resources import transaction_of, unvalidated, value_of
 from chaos.waiting import eventually
 from cp.pki.controllers import identity_status
 from cp.runtime.reconciliation import stalls
 from mesh.admission.validation import stored_errors
-from mesh.documents.codec import encode_value
 from mesh.errors import BadRequest, Invalid
 from mesh.registry import KINDS
 from raftstore.types import Key, Put, Txn
@@ -149,7 +148,7 @@ async def test_an_identity_that_cannot_be_decoded_keeps_its_ca(make_api):
     await api.call("POST", "/transactions", [MESH, examples()["MeshIdentity"]])
     await eventually(lambda: api.worker.live.view.get("MeshTrust", "default", "main"))
     stored = [each for each in api.worker.live.view if each.mesh == "default" or each.kind == "Mesh"]
-    puts = (Put(Key(*each.key), encode_value(each).replace(b'"Bundled"', b'"Later"')) for each in stored)
+    puts = (Put(Key(*each.key), value_of(each).replace(b'"Bundled"', b'"Later"')) for each in stored)
 
     restarted = await make_api()
     await store(restarted, Txn(tuple(puts)))
