@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from itertools import batched
 from typing import NamedTuple
 
 from msgspec import structs
@@ -157,8 +158,10 @@ async def count_events(context: Context, wanted: Filter) -> int:
     """Return the number of matching events."""
     entries, older = _split(context.live.history, wanted)
     total = await context.trail.count(older) if _has_range(older) else 0
-    async for commit, _ in _recent_commits(entries, wanted):
-        total += sum(matches(wanted, event) for event in commit.events)
+    events = (event for _, entry in entries for event in with_authors(entry.commit).events)
+    for some in batched(events, HISTORY_SLICE, strict=False):
+        total += len([event for event in some if matches(wanted, event)])
+        await asyncio.sleep(0)
     return total
 
 
@@ -243,11 +246,11 @@ def with_authors(commit: Commit) -> Commit:
     }
     if not copies:
         return commit
-    events = []
+    events: list[Event] = []
     for event in commit.events:
         if revision := copies.get((event.request_id, event.key)):
-            fields = structs.asdict(event) | {"actor": revision.actor, "cause": revision.cause}
-            events.append(AuditedEvent(**fields, copied_by=revision.copied_by))
+            copy = AuditedEvent(**structs.asdict(event), copied_by=revision.copied_by)
+            events.append(structs.replace(copy, actor=revision.actor, cause=revision.cause))
         else:
             events.append(event)
     return structs.replace(commit, events=tuple(events))

@@ -185,7 +185,7 @@ async def _undo(context: Context, requester: Requester, now: View, index: int) -
     keys = to_undo(state.view, now, commit)
     if state.reverted_from:
         registered = await _registered_by_proxies(context, commit.events)
-        keys = [key for key in keys if now.get(*key) or key not in registered]
+        keys = [key for key in keys if now.get(*key) or Key(*key) not in registered]
     _expect_kept(requester, state.unknown)
     written = {event.key: event for event in commit.events}
     later = [key for key in keys if _was_changed_since(written[Key(*key)], now)]

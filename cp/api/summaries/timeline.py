@@ -131,7 +131,9 @@ def _item(
     # Use the live view: an older page's view does not have the automatic rollbacks that newer pages list.
     item |= _guard(requester_of(request, context), context.live.view, transaction)
     # The control plane would write again what it wrote or copied.
-    is_by_user = item["actor"] != ACTOR and not item.get("copiedBy", item["actor"]).startswith(OTHER_CLUSTERS)
+    is_by_user = item["actor"] != ACTOR and not (
+        "copiedBy" in item or item["actor"].startswith(OTHER_CLUSTERS)
+    )
     is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(past.commit)
     is_withheld = any(isinstance(event, AuditedEvent) and event.is_withheld for event in events)
     return item | {"undoable": is_undoable} | ({"keysWithheld": True} if is_withheld else {})

@@ -135,7 +135,7 @@ def _events(client: Client, keys: Sequence[ResourceKey], index: int) -> Mapping[
     events: dict[ResourceKey, list[Event]] = defaultdict(list)
     for kind in sorted({key.kind for key in keys}):
         names = {key.name for key in keys if key.kind == kind}
-        params = {"type": kind, "until": str(index), "size": str(PAGE_SIZE_MAX)}
+        params = {"type": kind, "until": str(index), "size": str(PAGE_SIZE_MAX), "total": "false"}
         if len(names) == 1:
             params["name"] = names.pop()
         for event in client.request(GET_HISTORY, params=params).items:

@@ -124,8 +124,8 @@ def test_cli_commands_use_typed_endpoints_instead_of_raw_api_calls() -> None:
         for path in (ROOT / "raftmesh/cli").rglob("*.py")
         for route in re.findall(r'\.call\(\s*"(\w+)",\s*"([^"]+)"', path.read_text())
     }
-    # The export of the history is not JSON, and migrations forward operations that they have already encoded.
-    assert declared & called == {("GET", "/history"), ("POST", "/transactions")}
+    # Migrations forward operations that they have already encoded.
+    assert declared & called == {("POST", "/transactions")}
 
 
 def test_commands_send_requests_only_through_the_client() -> None:

@@ -12,6 +12,7 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.pki.certificates.x509 import new_ca
 from cp.runtime.provenance import ACTOR
+from raftstore.types import Audit, Author
 from tests.support.cp.api.resources.history import (
     NOON,
     Clock,
@@ -19,6 +20,7 @@ from tests.support.cp.api.resources.history import (
     forget_recent_commits,
     seconds_of,
 )
+from tests.support.cp.api.resources.watch import watching
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.identity.documents import DAY_S, identity, inline
 from tests.support.mesh.analysis.documents import insight
@@ -224,3 +226,19 @@ async def test_undo_restores_a_users_dataplane_but_not_one_that_its_proxy_regist
     forget_recent_commits(api)
     operations = (await api.get(f"/history/rollback?undo={deleted.index}")).json["operations"]
     assert [operation["resource"]["name"] for operation in operations] == ["written"]
+
+
+async def test_a_copy_from_global_has_its_author_in_the_watch_the_window_and_the_trail(api: Api) -> None:
+    await api.mesh()
+    copy = transaction_of(mesh_timeout("a", "1s"))
+    audit = Audit(authors=(Author("ana", "slow peers", (0,)),))
+    outcome = await api.worker.store.submit(replace(copy, actor="mesh-system:global", audit=audit))
+    await api.worker.live.reach(outcome.index)
+    async with watching(api, "/history?watch=true&since=1&actor=ana") as stream:
+        (watched,) = (await stream.next())[2]["events"]
+    assert (watched["reason"], watched["copiedBy"]) == ("slow peers", "mesh-system:global")
+    for _ in ("window", "trail"):
+        assert (await api.get("/history?actor=ana")).json["items"] == [watched]
+        (commit,) = (await api.get("/history/commits?actor=ana")).json["items"]
+        assert (commit["copiedBy"], commit["undoable"]) == ("mesh-system:global", False)
+        forget_recent_commits(api)
