@@ -13,6 +13,8 @@ Resumable, Bookmarkable:
 - unit/raftstore/state/test_feed.py::test_an_idle_subscription_gets_periodic_bookmarks
 Fenced:
 - faults/test_replicas.py::test_store_guarantees_hold_if_a_leader_partition_outlasts_the_quorum_timeout
+Audited:
+- integration/process/test_audit_trail.py
 IncrementalEqualsFull:
 - unit/xds/incremental/test_incremental.py
 VersionEquality, NoPhantomDelete:

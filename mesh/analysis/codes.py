@@ -554,6 +554,7 @@ CODES: dict[str, Code] = {
     "profile": Code("warning", ""),
     "held changes": Code("warning", ""),
     "mTLS": Code("warning", ""),
+    "history": Code("warning", ""),
     "encryption": Code("warning", ""),
     "zones": Code("warning", ""),
     "sizes": Code("warning", ""),

@@ -65,6 +65,7 @@ class Replica(NamedTuple):
         unreadable: The stored records that it cannot decode.
         external_cas: The name of each external CA, with its last error or "".
         descriptor_shortage: What a lack of file descriptors has caused within the last hour, or "".
+        history_warning: How the size limit will shorten the history, or "".
     """
 
     config: Config
@@ -77,6 +78,7 @@ class Replica(NamedTuple):
     unreadable: Mapping[ResourceKey, Unreadable] = {}
     external_cas: Sequence[tuple[str, str]] = ()
     descriptor_shortage: str = ""
+    history_warning: str = ""
 
 
 def replica_check(code: str, severity: Severity, message: str) -> Diagnostic:

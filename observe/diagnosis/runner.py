@@ -9,6 +9,8 @@ from cp.net import descriptors
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
 from cp.runtime.queries import ask_all
+from cp.trail.capacity import size_warning
+from cp.trail.reading import Trail
 from mesh.analysis.diagnostic import Diagnostic, by_urgency
 from mesh.analysis.registry import Category, Needs, select
 from mesh.analysis.runner import ViewAnalysis, load_analyzers
@@ -53,10 +55,12 @@ async def analyze_replica(worker: Worker) -> list[Diagnostic]:
     diagnostics = await asyncio.to_thread(analyze_host, Host(worker.config, worker.live.view))
     try:
         status = await worker.store.status()
+        history = await worker.services.get(Trail).contents()
     except StoreError as error:
         return [*diagnostics, replica_check("replicas", "error", f"the store is not responding: {error}")]
     replica = snapshot_replica(worker, status)._replace(
-        descriptor_shortage=await _descriptor_shortage(worker)
+        descriptor_shortage=await _descriptor_shortage(worker),
+        history_warning=size_warning(history, worker.config.history, worker.live.clock.now()),
     )
     return diagnostics + await asyncio.to_thread(_run, Needs.REPLICA, replica)
 

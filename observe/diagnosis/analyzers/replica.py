@@ -192,6 +192,13 @@ def check_external_cas(replica: Replica) -> Iterator[Diagnostic]:
         )
 
 
+@analyzer("history", needs=Needs.REPLICA)
+def check_history_size(replica: Replica) -> Iterator[Diagnostic]:
+    """Report that the size limit is about to delete users' changes before their time."""
+    if replica.history_warning:
+        yield replica_check("history", "warning", replica.history_warning)
+
+
 @analyzer("encryption", needs=Needs.REPLICA)
 def check_encryption(replica: Replica) -> Iterator[Diagnostic]:
     """Report the faults of encryption at rest, such as a locked replica."""

@@ -58,7 +58,7 @@ SOURCES = {".py", ".md", ".sh", ".yml", ".txt", ".c"}
 # The guarantees of the log: each must be a row of the table.
 PROMISES = {
     *("Durable", "Linearizable", "ExactlyOnce", "ReadYourWrites", "Convergent", "Fenced"),
-    *("Ordered", "Unique", "Atomic", "Reliable", "Resumable", "Bookmarkable"),
+    *("Ordered", "Unique", "Atomic", "Reliable", "Resumable", "Bookmarkable", "Audited"),
 }
 DESIGN = ROOT / "docs/design/README.md"
 GUARANTEES = ROOT / "docs/design/guarantees.md"

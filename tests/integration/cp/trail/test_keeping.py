@@ -103,6 +103,22 @@ async def test_the_size_limit_deletes_the_oldest_changes_and_machines_delete_non
     assert 0 < beginning.log_index < kept[0].index
 
 
+async def test_doctor_and_the_metric_warn_before_the_size_limit_deletes_anything(
+    make_api: ApiFactory,
+) -> None:
+    api = await make_api(RAFTMESH_HISTORY_MAX_SIZE_MIB="1", RAFTMESH_HISTORY_MAX_AGE="30d")
+    await api.mesh()
+    assert "maxSizeMib" not in (await api.get("/cluster/checks")).text
+    await write(api, 70, size=20_000)
+
+    async def is_alerting() -> bool:
+        return api.worker.metrics.registry.get_sample_value("history_filling_up") == 1
+
+    await eventually(is_alerting, "the metric warns", 20)
+    assert "instead of after 30 days. Raise history.maxSizeMib" in (await api.get("/cluster/checks")).text
+    assert await api.worker.trail.beginning() == (0, 0)
+
+
 async def test_changes_are_deleted_after_400_days_unless_the_clock_is_only_briefly_ahead(
     make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,6 +28,8 @@ from cp.auth.users import ONLY_MESH
 from cp.pki.encryption.inventory import Report
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.settings.schema import Config
+from cp.trail.keeper import Keeper
+from cp.trail.segments import Beginning, Chunk, Contents
 from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request
 from mesh import records
@@ -161,6 +163,17 @@ def skew_clock(api: Api, patch: pytest.MonkeyPatch) -> None:
 
 def stall_controller(api: Api, patch: pytest.MonkeyPatch) -> None:
     patch.setattr(api.worker.services.get_or_create(Stalls), "stalled_controllers", lambda: "generators")
+
+
+def fill_history(api: Api, patch: pytest.MonkeyPatch) -> None:
+    async def contents() -> Contents:
+        return Contents([Chunk("1", "2", 0, 0, 1, 120 << 20, 1)], [], Beginning(), False)
+
+    async def nothing() -> None:
+        pass
+
+    patch.setattr(api.worker.services.get(Keeper), "maintain", nothing)
+    patch.setattr(api.worker.trail, "contents", contents)
 
 
 def lose_master_key(api: Api, patch: pytest.MonkeyPatch) -> None:
@@ -595,6 +608,7 @@ EXAMPLES = {
         "mTLS", "waits for web", stored=[SECURE, *UNREACHABLE_WEB, records.MTLS_STEP.resource(1, "default")]
     ),
     "check_external_cas": Example("authorities", "vault", stored=[unvalidated(mesh(mtls=VAULT))]),
+    "check_history_size": Example("history", "Raise history.maxSizeMib", fault=fill_history),
     "check_encryption": Example("encryption", "the key file is missing", fault=lose_master_key),
     "check_sizes": Example(
         "sizes",
