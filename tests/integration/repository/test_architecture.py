@@ -222,6 +222,7 @@ SUBSCRIBERS = {
     "cp/proxies/lifecycle/health_checks.py": "streams drive its Reconciler",
     "cp/proxies/lifecycle/registration.py": "streams drive its Reconciler",
     "cp/restore/holds.py": "streams need the present epoch when they open",
+    "cp/trail/keeper.py": "counts the revisions of commits, which are no changes of the view",
 }
 
 

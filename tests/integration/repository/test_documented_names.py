@@ -75,8 +75,8 @@ def constants() -> str:
 def test_settings_that_a_document_names_exist(document: Path) -> None:
     known = {*names(redact_settings(Config())), *WITHOUT_EFFECT}
     named = {name for name in quoted(document) if re.fullmatch(r"[a-z]\w*(\.[a-z]\w*)+", name)}
-    # These are a DNS domain and a file.
-    named -= {"cluster.local", "cluster.py"}
+    # These are a DNS domain and files.
+    named -= {"cluster.local", "cluster.py", "history.json"}
     assert {name for name in named if name.split(".")[0] in SECTIONS} <= known
 
 

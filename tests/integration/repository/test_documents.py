@@ -164,7 +164,7 @@ def test_every_guarantee_documents_its_validator_error_and_fault_tests() -> None
 
 def test_every_guarantee_that_a_validator_checks_is_documented() -> None:
     """Users can only rely on a guarantee that is documented."""
-    assert set(guarantees.GUARANTEES) | {"Linearizable"} == PROMISES
+    assert set(guarantees.GUARANTEES) | {"Linearizable", "Audited"} == PROMISES
 
 
 def test_every_guarantee_and_start_page_has_tests_in_the_release_suite() -> None:

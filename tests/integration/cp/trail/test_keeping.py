@@ -108,7 +108,7 @@ async def test_doctor_and_the_metric_warn_before_the_size_limit_deletes_anything
 ) -> None:
     api = await make_api(RAFTMESH_HISTORY_MAX_SIZE_MIB="1", RAFTMESH_HISTORY_MAX_AGE="30d")
     await api.mesh()
-    assert "maxSizeMib" not in (await api.get("/cluster/checks")).text
+    assert "Raise history.maxSizeMib" not in (await api.get("/cluster/checks")).text
     await write(api, 70, size=20_000)
 
     async def is_alerting() -> bool:

@@ -42,6 +42,7 @@ COVERED_BY: dict[str | Feature, str] = {
     "ZoneIngressInsight": "zone-proxies-stop",
     "ZoneInsight": "zone-is-restored",
     "ZoneServices": "many-sets-of-tags",
+    Feature.AUDIT_TRAIL: EVERY_CASE,  # each case writes as a user
     Feature.HOST_IDENTITIES: EVERY_CASE,  # each server has a service for HTTP, and one for TCP
     Feature.INITIAL_POLICIES_LAST: "MeshTimeout",
     Feature.RESOLVED_WILDCARDS: "MeshPassthrough",
