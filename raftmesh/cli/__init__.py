@@ -20,7 +20,7 @@ from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.manual import recorded_help
-from raftmesh.cli.output import filtered_output, report_os_error
+from raftmesh.cli.output import discard_output, filtered_output, report_os_error
 from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
 
@@ -171,6 +171,9 @@ def main(argv: Sequence[str] | None = None) -> int:
             return error.exit_code if isinstance(error, RunnerError | HarmfulWrite) else 1
         except KeyboardInterrupt:
             return 130
+        except BrokenPipeError:  # `raftmesh get … | head`: the reader has all that it wants
+            discard_output()
+            return 0
         except OSError as error:
             report_os_error(error)
             return 1

@@ -68,12 +68,12 @@ def discard_output() -> None:
 
 
 def report_os_error(error: OSError) -> None:
-    """Print an error of the operating system that ends a command, such as a full disk or a closed pipe, in one line."""
+    """Print an error of the operating system that ends a command, such as a full disk, in one line."""
     try:
         sys.stdout.flush()
     except OSError:
         discard_output()
-    is_output = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EPIPE)
+    is_output = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
     subject = error.filename or ("the output is incomplete" if is_output else type(error).__name__)
     with contextlib.suppress(OSError):  # standard error may be the same file
         print(f"Error: {subject}: {error.strerror or error}", file=sys.stderr)

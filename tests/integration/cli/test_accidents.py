@@ -25,15 +25,22 @@ async def ended(*arguments: str, stdout: int = subprocess.DEVNULL, **environ: st
 @pytest.mark.parametrize("command", ["export", "get meshes", "--version"])
 async def test_output_that_cannot_be_written_is_one_line_and_a_failure(open_api: Api, command: str) -> None:
     await open_api.mesh("m")
+    with open("/dev/full", "wb") as full:
+        status, errors = await ended(
+            *command.split(), stdout=full.fileno(), RAFTMESH_CP_ADDRESS=open_api.base
+        )
+    assert status == 1 and "Traceback" not in errors and "Exception" not in errors
+    assert errors.splitlines()[-1] == "Error: the output is incomplete: No space left on device"
+
+
+async def test_a_reader_that_stops_early_is_no_failure(open_api: Api) -> None:
     reading, writing = os.pipe()
     os.close(reading)
-    with open(writing, "wb") as pipe, open("/dev/full", "wb") as full:
-        for file, reason in ((full, "No space left on device"), (pipe, "Broken pipe")):
-            status, errors = await ended(
-                *command.split(), stdout=file.fileno(), RAFTMESH_CP_ADDRESS=open_api.base
-            )
-            assert status == 1 and "Traceback" not in errors and "Exception" not in errors
-            assert errors.splitlines()[-1] == f"Error: the output is incomplete: {reason}"
+    with open(writing, "wb") as pipe:
+        assert await ended("get", "meshes", stdout=pipe.fileno(), RAFTMESH_CP_ADDRESS=open_api.base) == (
+            0,
+            "",
+        )
 
 
 async def test_the_next_backup_removes_the_file_of_a_killed_one(tmp_path: Path) -> None:
