@@ -100,10 +100,11 @@ async def test_all_weaknesses_are_found(poll: Project) -> None:
 def test_the_block_of_the_readme_ends_in_a_report(poll: Project) -> None:
     as_it_is, *add_mesh, with_mesh = readme_block("Find the weaknesses")
     # All scenarios without a mesh run in test_all_weaknesses_are_found. The exit status reports this one's finding.
-    assert " passed, " in poll.shell(as_it_is.replace(" -- ", " --scenario kill:vote -- "), status=1)
+    assert "add --yes" in poll.shell(as_it_is, status=6)  # redis has a volume
+    assert " passed, " in poll.shell(as_it_is.replace(" -- ", " --yes --scenario kill:vote -- "), status=1)
     poll.shell("\n".join(add_mesh))
     # All scenarios with a mesh run in test_compose.py. These are one that passes, and those with a finding.
-    selection = "--scenario kill-leader --scenario restart-sidecar"
+    selection = "--yes --scenario kill-leader --scenario restart-sidecar"
     output = poll.shell(with_mesh.replace(" -- ", f" {selection} -- "), status=1)
     assert "\n1 finding. " in output and "beside itself" not in output, output
     # The example never reconnects to its database, and the restart of either sidecar ends that connection.
