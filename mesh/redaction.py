@@ -165,6 +165,9 @@ def secret_references(resource: Resource) -> list[tuple[str, str]]:
 
 def hidden_fields(resource: Resource) -> list[str]:
     """Return the paths of the keys and credentials that have the placeholder `(hidden)`, plainly or in base64."""
+    encoded = msgspec.json.encode(resource.spec).decode()
+    if HIDDEN not in encoded and _HIDDEN_BASE64 not in encoded:
+        return []
     return [
         path
         for declared, path, text in _marked(resource, Hide.ALL)

@@ -92,9 +92,15 @@ async def read_documents(request: web.Request, limit: int) -> list[Any]:
     nodes = 0
     for document in documents:
         nodes = check_document(document, nodes)
-    if not is_yaml:
-        json.loads(raw, object_pairs_hook=_check_unique)  # orjson keeps the last of two equal keys
+    if not is_yaml and _may_repeat_keys(raw, documents[0]):
+        json.loads(raw, object_pairs_hook=_check_unique)
     return documents
+
+
+def _may_repeat_keys(raw: bytes, document: Any) -> bool:
+    """Return whether parsing may have dropped a member. orjson keeps the last of two equal keys, so a colon is gone."""
+    has_escaped_colon = b"\\u003" in raw
+    return has_escaped_colon or orjson.dumps(document).count(b":") != raw.count(b":")
 
 
 def _check_unique(pairs: list[tuple[str, Any]]) -> None:

@@ -74,6 +74,9 @@ def configure(settings: Log, role: str) -> None:
     Args:
         role: The process's name in log lines, such as worker-0.
     """
+    # No line shows these, and each change of a resource is a line.
+    logging.logThreads = logging.logProcesses = logging.logMultiprocessing = logging.logAsyncioTasks = False  # type: ignore[attr-defined]
+    logging._srcfile = None
     handler = logging.StreamHandler(sys.stderr)
     log_rotation.follow(handler)
     if settings.format == "json":

@@ -12,7 +12,7 @@ cp/write/hooks.py.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from cp.auth import tokens
@@ -39,7 +39,7 @@ from cp.write.checks import (
     with_unusable_patterns,
 )
 from cp.write.enforcement import binding, budgets, namespaces, rollouts
-from cp.write.needed_secrets import needed_secrets
+from cp.write.needed_secrets import Needed, needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.admission.admit import admit_document, complete
@@ -167,12 +167,23 @@ class _Checker:
             self._authorize_secrets(edit)
 
     def _authorize_secrets(self, edit: Edit) -> None:
-        needed = needed_secrets(edit, self._config, is_strict=is_strict(self._config, self._context.view))
+        needed: Iterable[Needed] = ()
+        if not self._may_read_all_secrets():
+            needed = needed_secrets(edit, self._config, is_strict=is_strict(self._config, self._context.view))
         for secret, reason in (*binding.needed_rights(self._context, edit), *needed):
             try:
                 self._allowed(KINDS[secret.kind], secret)
             except Problem as refused:
                 raise Problem(refused.status, refused.title, f"{refused.detail}: {reason}") from None
+
+    def _may_read_all_secrets(self) -> bool:
+        """Return whether the author may read every secret, so that it does not matter which ones a write needs."""
+        try:
+            for kind in ("GlobalSecret", "Secret"):
+                self._allowed(KINDS[kind], ResourceKey(kind, "", ""))
+        except Problem:
+            return False
+        return True
 
     def _validate(self, update: RequestedUpdate) -> None:
         """Raise Problem (400) if admission or the VALIDATE hooks have found errors in a resource."""

@@ -44,8 +44,9 @@ __all__ = [
 ]
 
 
-# Types check the form of a duration, not its range. One that is out of range has six consecutive digits.
-_SIX_DIGITS = re.compile(rb"[0-9]{6}")
+# Types check the form of a duration, not its range. One that is out of range has six digits before a fraction or a
+# unit. The last two bytes begin the two spellings of "micro".
+_LONG_DURATION = re.compile(rb"[0-9]{6}[.hmsnu\xc2\xce]")
 # The work units for decoding and admitting one value. Both are charged here, before either starts.
 _WORK_PER_VALUE = 8
 _encode = msgspec.json.Encoder(order=None).encode
@@ -158,7 +159,7 @@ def kind_of(document: Mapping[str, Any], kind: str | None = None) -> Kind:
 
 def _decode_fast(raw: bytes, kind: Kind) -> Resource | None:
     """Decode a document on the fast path; None if it has errors or may need normalizing first."""
-    if _SIX_DIGITS.search(raw) or (not kind.wrapped and protobuf_json.may_vary(raw)):
+    if _LONG_DURATION.search(raw) or (not kind.wrapped and protobuf_json.may_vary(raw)):
         return None
     try:
         return _typed(raw, kind)
