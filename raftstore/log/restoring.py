@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftstore.errors import WrongDataDir
-from raftstore.log.data_directory import read_meta
 from raftstore.private_files import sync_dir
 
 _MARK = "RESTORING"
@@ -20,6 +19,7 @@ def restoring(path: Path) -> Iterator[None]:
         yield  # the restore refuses this directory, which a replica may be using
         return
     is_new, was_marked = not path.exists(), (path / _MARK).exists()
+    expected = {*path.glob("*"), path / _MARK}
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     (path / _MARK).touch()
     sync_dir(path)
@@ -28,7 +28,7 @@ def restoring(path: Path) -> Iterator[None]:
     try:
         yield
     except Exception:
-        if not was_marked and read_meta(path) is None:
+        if not was_marked and set(path.glob("*")) == expected:
             (path / _MARK).unlink()
             if is_new:
                 with contextlib.suppress(OSError):

@@ -34,7 +34,7 @@ from raftstore.replica.offline_recovery import read_state
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
 from raftstore.state.records import State
-from raftstore.types import Key, Record
+from raftstore.types import TRAIL_KIND, Key, Record
 
 _REVIVED = (
     "Warning: tokens and instances that were revoked after the backup are valid again, and so are join tokens that "
@@ -42,8 +42,11 @@ _REVIVED = (
 )
 _AFTER_RESTORE = (
     "Warning: signing keys that were deleted after the backup are valid again, and later "
-    "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`.\n"
-    "Warning: a backup does not contain the audit log, so `raftmesh history` begins with this restore."
+    "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`."
+)
+_WITHOUT_HISTORY = (
+    "Warning: this backup has no history, so `raftmesh history` begins with this restore. "
+    "If an earlier release made it, run `raftmesh cluster finish-upgrade` after the start."
 )
 
 
@@ -164,6 +167,8 @@ def restore(
     replica = {"nodeId": node_id, "voters": voters, "dataDir": str(data_dir)}
     show(output, {"index": header.index, "records": header.records, **replica}, *lines)
     print(_AFTER_RESTORE if newer else _REVIVED + _AFTER_RESTORE, file=sys.stderr)
+    if not any(record.key.kind == TRAIL_KIND for record in records):
+        print(_WITHOUT_HISTORY, file=sys.stderr)
 
 
 def _newer_records(path: Path | None, config: Path | None) -> list[Record]:
