@@ -15,7 +15,8 @@ def size_warning(contents: Contents, settings: HistorySettings, now_s: float) ->
         return ""
     lasts_s = max(now_s - contents.chunks[0].first_ms / 1000, 0) / share
     if lasts_s < settings.max_age:
-        outlook = f"at this rate, changes are deleted after {lasts_s / _DAY_S:.0f} days"
+        when = f"after {lasts_s / _DAY_S:.0f} days" if lasts_s >= 2 * _DAY_S else "within two days"
+        outlook = f"at this rate, changes are deleted {when}"
     elif share >= _NEARLY_FULL:
         outlook = "once it is full, changes are deleted early"
     else:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from prometheus_client import Gauge
 
+from cp.runtime import audit
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
@@ -137,13 +138,11 @@ class Keeper:
             for number, chunk in enumerate(contents.chunks):
                 if number >= expired and excess <= 0:
                     return
-                if number >= expired:
-                    log.info(
-                        "deleting the %d oldest changes of the history, for history.maxSizeMib", chunk.parts
-                    )
                 later = Beginning(index_of(chunk.last), max(chunk.last_ms, beginning.time_ms))
                 gone = map(Delete, (chunk.key, *chunk.body_keys, beginning.key))
                 await self._submit([*gone, Put(later.key, b"")], Exists(chunk.key))
+                if number >= expired:
+                    audit.record("history-cut", index=later.index, reason="history.maxSizeMib")
                 excess, beginning = excess - chunk.size, later
 
     def _expired(self, chunks: Sequence[Chunk]) -> int:
