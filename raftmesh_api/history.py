@@ -114,6 +114,7 @@ class CommitSummary(Model, frozen=True):
     Attributes:
         copied_by: For a zone's copy of a change that `actor` made on Global, the link that wrote it; otherwise "".
         keys_withheld: Whether an undo would need keys that the history no longer has.
+        position: Tells the transactions of one index apart, as in `undo=INDEX.POSITION`.
     """
 
     index: int
@@ -127,6 +128,7 @@ class CommitSummary(Model, frozen=True):
     guard: GuardSummary | None = None
     copied_by: str = ""
     keys_withheld: bool = False
+    position: int = 0
 
 
 class CommitPage(Model, frozen=True):
@@ -176,12 +178,14 @@ class RollbackProposal(Model, frozen=True, omit_defaults=True):
     Attributes:
         opens_access: The resources whose earlier version may open access that is closed now.
         overrides_guards: The ids of the guards that have reverted a change which these operations bring back.
+        undoes: The transaction that they undo: INDEX, or INDEX.POSITION if several share the index.
     """
 
     operations: list[Operation]
     warnings: list[str]
     opens_access: tuple[str, ...] = ()
     overrides_guards: tuple[str, ...] = ()
+    undoes: str = ""
 
 
 GET_HISTORY = Endpoint("GET /history", NO_BODY, HistoryPage)

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
-from itertools import batched
+from itertools import batched, takewhile
 from typing import NamedTuple
 
 from msgspec import structs
@@ -16,7 +16,7 @@ from msgspec import structs
 from cp.api.context import Context
 from cp.api.encoding.events import AuditedEvent, Versions, resource_of
 from cp.api.requests.consistency import is_index, read_number, read_time_ms, view_at
-from cp.api.resources.restoration import WRITABLE_KINDS
+from cp.api.resources.restoration import WRITABLE_KINDS, position_of
 from cp.http_errors import Problem
 from cp.limits import HISTORY_SLICE
 from cp.runtime.view.history import Entry, History
@@ -214,7 +214,7 @@ async def lasting_commits(
 def _as_commit(revisions: Iterable[Revision]) -> PastCommit:
     ordered = sorted(revisions, key=lambda revision: revision.position)
     events = tuple(_as_event(revision, change) for revision in ordered for change in revision.changes)
-    return PastCommit(Commit(ordered[0].index, events), _FormerVersions(ordered))
+    return PastCommit(Commit(ordered[0].index, events, revisions=tuple(ordered)), _FormerVersions(ordered))
 
 
 def _as_event(revision: Revision, change: Change) -> AuditedEvent:
@@ -284,18 +284,26 @@ async def state_at(context: Context, index: int, wanted: Filter) -> PastState:
     return await asyncio.to_thread(_reverted, base, index, list(first.values()))
 
 
-async def state_before(context: Context, now: View, index: int) -> tuple[Commit, PastState]:
-    """Return the commit with an index, which has no events if there is none, and the state of its keys before it."""
+async def commit_at(context: Context, now: View, index: int) -> tuple[Commit, View | None]:
+    """Return the commit with an index, without events if there is none, and the view before it if that is kept."""
     history = context.live.history
     if index > history.base_index:
         entries = history.between(index - 1, min(index, now.index))
-        commit = with_authors(entries[0].commit) if entries else Commit(index, ())
-        return commit, PastState(history.at(index - 1))
-    wanted = Filter(after=index - 1, until=index)
-    revisions = [revision async for revision in context.trail.revisions(wanted, newest_first=False)]
-    changes = [(revision, change) for revision in revisions for change in revision.changes]
-    commit = _as_commit(revisions).commit if revisions else Commit(index, ())
-    return commit, await asyncio.to_thread(_reverted, now, index - 1, changes)
+        return with_authors(entries[0].commit) if entries else Commit(index, ()), history.at(index - 1)
+    found = [past.commit async for past in lasting_commits(context, Filter(after=index - 1, until=index))]
+    return found[0] if found else Commit(index, ()), None
+
+
+def state_before(transaction: Commit, commit: Commit, before: View | None, now: View) -> PastState:
+    """Return the state of a transaction's keys before it, given the result of `commit_at`."""
+    if before is None:
+        position = position_of(transaction, commit) - 1
+        own = (revision for revision in commit.revisions if revision.position == position)
+        return _reverted(now, commit.index - 1, [(each, change) for each in own for change in each.changes])
+    keys = {event.key for event in transaction.events}
+    earlier = takewhile(lambda event: event is not transaction.events[0], commit.events)
+    written = [(ResourceKey(*event.key), resource_of(event)) for event in earlier if event.key in keys]
+    return PastState(before.with_changes(before.index, written)[0] if written else before)
 
 
 def _reverted(view: View, index: int, changes: Sequence[tuple[Revision, Change]]) -> PastState:

@@ -86,6 +86,19 @@ def transactions_of(commit: Commit) -> list[Commit]:
     return [Commit(commit.index, tuple(events)) for _, events in runs]
 
 
+def position_of(transaction: Commit, commit: Commit) -> int:
+    """Return the number, from 1, that tells a transaction from the others of its commit.
+
+    It comes from the audit trail, so it depends neither on a filter nor on the age of the commit.
+    """
+    first = transaction.events[0]
+    author = first.request_id, first.actor, first.cause
+    for revision in commit.revisions:
+        if (revision.request_id, revision.actor, revision.cause) == author:
+            return revision.position + 1
+    return len(commit.revisions) + transactions_of(commit).index(transaction) + 1
+
+
 def is_automatic(event: Event) -> bool:
     """Return whether the transaction that begins with this event is the control plane's own, or a proxy's."""
     if ISSUED_TOKEN.matches(ResourceKey(*event.key)):
@@ -101,19 +114,13 @@ def by_users(commit: Commit) -> list[Commit]:
     return [transaction for transaction in transactions_of(commit) if not is_automatic(transaction.events[0])]
 
 
-def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
-    """Return the keys to write in order to undo one commit, whatever their kinds, in write order.
-
-    Automatic transactions that share the index with a user's are left alone.
+def to_undo(then: View, now: View, transaction: Commit) -> list[ResourceKey]:
+    """Return the keys to write in order to undo one transaction, whatever their kinds, in write order.
 
     Args:
-        then: The view before the commit.
+        then: The view before the transaction.
     """
-    keys = (
-        ResourceKey(*event.key)
-        for transaction in by_users(commit) or [commit]
-        for event in transaction.events
-    )
+    keys = (ResourceKey(*event.key) for event in transaction.events)
     return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
 
 

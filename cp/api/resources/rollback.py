@@ -1,7 +1,7 @@
 """`GET /history/rollback`: the transaction that would restore an earlier state. It writes nothing.
 
     ?to=INDEX|TIME&type=&name=&mesh=&labels=a=1,b=2     the selected resources as they were then
-    ?undo=INDEX                                         the resources of one commit as they were before it
+    ?undo=INDEX[.POSITION]                              the resources of one transaction as they were before it
 
 The client plans and sends the operations with `POST /transactions`; each is conditional on the present version.
 """
@@ -22,6 +22,7 @@ from cp.api.requests.redaction import hidden_from
 from cp.api.resources.past import (
     PastState,
     beginning_of,
+    commit_at,
     index_of,
     lasting_commits,
     state_at,
@@ -35,15 +36,18 @@ from cp.api.resources.restoration import (
     by_users,
     differs,
     in_rollout,
+    position_of,
     to_restore,
     to_undo,
+    transactions_of,
     why_not_undoable,
 )
 from cp.api.routing import Reply, route
-from cp.api.schemas import MOMENT, NUMBER, READ, SELECTION, TEXT, query
+from cp.api.schemas import MOMENT, READ, SELECTION, TEXT, query
 from cp.auth.requester import Requester
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem, bad_parameter
+from cp.runtime.settings.federation import is_federated
 from cp.trail.filters import Filter
 from cp.write.enforcement import unenforced
 from cp.write.enforcement.reverting import opening_access
@@ -69,11 +73,12 @@ _OF_ROLLOUTS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 
 
 class Found(NamedTuple):
-    """The state to restore, the keys to write, and warnings."""
+    """The state to restore, the keys to write, warnings, and the name of the transaction to undo."""
 
     then: PastState
     keys: list[ResourceKey]
     warnings: list[str]
+    undoes: str = ""
 
 
 @route(
@@ -85,7 +90,7 @@ class Found(NamedTuple):
         query("to", MOMENT, "the point in time to restore"),
         query("labels", TEXT, "only resources that match this label selector: a=1,b notin (2,3),!c"),
         *SELECTION,
-        query("undo", NUMBER, "instead of the above: the index of one commit to undo"),
+        query("undo", TEXT, "instead of the above: the transaction to undo, as INDEX or INDEX.POSITION"),
         *READ[1:],
     ],
 )
@@ -94,11 +99,12 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
     now = await view_for(request, context)
     requester = requester_of(request, context)
     if "undo" in request.query:
-        state, keys, warnings = await _undo(context, requester, now, _index_to_undo(request))
+        state, keys, warnings, undoes = await _undo(context, requester, now, *_transaction_to_undo(request))
     else:
         to, selection = request.query.get("to", ""), _selection(request)
-        state, keys, warnings = await _restore(context, requester, now, to=to, selection=selection)
+        state, keys, warnings, undoes = await _restore(context, requester, now, to=to, selection=selection)
     then = state.view
+    keys = _without_those_of_global(context, now, then, keys, warnings)
     keys = _without_copies(context, (now, then), keys, warnings)
     if len(keys) > TRANSACTION_DOCUMENTS_MAX:
         reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
@@ -117,7 +123,9 @@ async def plan_rollback(request: web.Request, context: Context) -> Reply[Rollbac
     warnings += [f"this brings back a change that guard {guard_id} has reverted" for guard_id in rescuers]
     opening = opening_access(now, then, keys)
     warnings += [f"reverting {name} may open access that is closed now" for name in opening]
-    return Reply(RollbackProposal(operations, warnings, tuple(opening), tuple(rescuers)), with_keys=True)
+    return Reply(
+        RollbackProposal(operations, warnings, tuple(opening), tuple(rescuers), undoes), with_keys=True
+    )
 
 
 def _expect_kept(requester: Requester, withheld: Iterable[ResourceKey]) -> None:
@@ -166,40 +174,90 @@ def _without_copies(
     return [key for key in keys if key not in copies]
 
 
-def _index_to_undo(request: web.Request) -> int:
+def _belongs_to_global(context: Context, now: View, then: View, key: ResourceKey) -> bool:
+    """Return whether this is a zone that has joined Global, and only Global may write the resource."""
+    if context.config.mode == "global" or not is_federated(context.config, now):
+        return False
+    latest = now.get(*key) or then.get(*key)
+    return not KINDS[key.kind].writable_on_zone or (latest is not None and latest.origin == "global")
+
+
+def _without_those_of_global(
+    context: Context, now: View, then: View, keys: list[ResourceKey], warnings: list[str]
+) -> list[ResourceKey]:
+    """Drop the keys that belong to Global, and add a warning. Raises Problem if none are left."""
+    theirs = {key for key in keys if _belongs_to_global(context, now, then, key)}
+    if not theirs:
+        return keys
+    first = min(theirs)
+    reason = f'resources that belong to Global stay as they are ({len(theirs)}, such as {first.kind} "{first.name}")'
+    if len(theirs) == len(keys):
+        raise Problem(409, TITLE, f"{reason}, and nothing else differs; roll back there")
+    warnings.append(f"{reason}; to change them, roll back there")
+    return [key for key in keys if key not in theirs]
+
+
+def _transaction_to_undo(request: web.Request) -> tuple[int, int | None]:
+    """Return the index, and the position if one is given."""
     if any(name in request.query for name in _SELECTING):
         raise bad_parameter("undo", f"cannot be combined with {', '.join(_SELECTING)}")
-    return read_number("undo", request.query["undo"])
+    index, dot, position = request.query["undo"].partition(".")
+    return read_number("undo", index), read_number("undo", position) if dot else None
 
 
-async def _undo(context: Context, requester: Requester, now: View, index: int) -> Found:
-    whole, state = await state_before(context, now, index)
-    commit = Commit(index, tuple(event for event in whole.events if requester.in_scope(event.key)))
-    if not commit.events:
+async def _choose(
+    context: Context, requester: Requester, commit: Commit, position: int | None
+) -> tuple[Commit, list[Event]]:
+    """Return the one transaction that is meant, and its events in the user's meshes. Raises Problem."""
+    index, found = commit.index, {}
+    for transaction in (position is None and by_users(commit)) or transactions_of(commit):
+        events = [event for event in transaction.events if requester.in_scope(event.key)]
+        if events and position in (None, own := position_of(transaction, commit)):
+            found[own] = transaction, events
+    if not found:
         reason = f"the history has no commit with index {index}"
+        reason += "" if position is None else f" and position {position}"
         if (beginning := await beginning_of(context)).index >= index > 0:
             reason += f"; it begins {beginning}"
         raise Problem(404, TITLE, reason)
-    if reason := why_not_undoable(whole):
-        raise Problem(409, TITLE, f"commit {index} {reason}")
-    keys = to_undo(state.view, now, commit)
+    if len(found) > 1:
+        choices = ", ".join(f"{index}.{own} {_outline(events)}" for own, (_, events) in found.items())
+        remedy = f"Choose one, as in `raftmesh undo {index}.{max(found)}`, or in the timeline"
+        raise Problem(409, TITLE, f"{len(found)} transactions share index {index}: {choices}. {remedy}")
+    return found.popitem()[1]
+
+
+def _outline(events: Sequence[Event]) -> str:
+    kind, mesh, name = events[0].key
+    more = f" and {len(events) - 1} more" if events[1:] else ""
+    return f"by {events[0].actor} ({kind} {f'{mesh}/' if mesh else ''}{name}{more})"
+
+
+async def _undo(context: Context, requester: Requester, now: View, index: int, position: int | None) -> Found:
+    commit, before = await commit_at(context, now, index)
+    transaction, events = await _choose(context, requester, commit, position)
+    is_shared = len(by_users(commit)) > 1
+    name = f"{index}.{position_of(transaction, commit)}" if is_shared else str(index)
+    if reason := why_not_undoable(transaction):
+        raise Problem(409, TITLE, f"commit {name} {reason}")
+    state = await asyncio.to_thread(state_before, transaction, commit, before, now)
+    keys = to_undo(state.view, now, Commit(index, tuple(events)))
     if state.reverted_from:
-        registered = await _registered_by_proxies(context, commit.events)
+        registered = await _registered_by_proxies(context, events)
         keys = [key for key in keys if now.get(*key) or Key(*key) not in registered]
     _expect_kept(requester, state.unknown)
-    written = {event.key: event for event in commit.events}
-    later = [key for key in keys if _was_changed_since(written[Key(*key)], now)]
+    written, last = ({event.key: event for event in each} for each in (events, commit.events))
+    later = [key for key in keys if _was_changed_since(written[Key(*key)], last[Key(*key)], now)]
     warnings = [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later]
-    if len(together := by_users(commit)) > 1:
-        actors = ", ".join(sorted({transaction.events[0].actor for transaction in together}))
-        warnings.append(f"{len(together)} transactions (by {actors}) share index {index}; all are undone")
-    return Found(state, keys, warnings)
+    return Found(state, keys, warnings, name)
 
 
-def _was_changed_since(event: Event, now: View) -> bool:
+def _was_changed_since(event: Event, last: Event, now: View) -> bool:
+    """Return whether a resource differs from an event, given its last event at the same index."""
     present = now.get(*event.key)
     # The version decides first, because an old event lacks the keys of its resource.
-    return not (present and present.version == event.index) and differs(resource_of(event), present)
+    is_current = event is last and present and present.version == event.index
+    return not is_current and differs(resource_of(event), present)
 
 
 async def _registered_by_proxies(context: Context, events: Sequence[Event]) -> set[Key]:
@@ -245,6 +303,7 @@ async def _restore(
             (old := then.get(*key))
             and (new := now.get(*key))
             and {old.origin, new.origin} == {"global", "zone"}
+            and not _belongs_to_global(context, now, then, key)
         ):
             requester.allowed(KINDS[key.kind], key)
             reason = (

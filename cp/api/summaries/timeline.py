@@ -34,7 +34,13 @@ from cp.api.resources.past import (
     matches,
     state_at,
 )
-from cp.api.resources.restoration import by_users, is_automatic, transactions_of, why_not_undoable
+from cp.api.resources.restoration import (
+    by_users,
+    is_automatic,
+    position_of,
+    transactions_of,
+    why_not_undoable,
+)
 from cp.api.routing import Json, JsonReply, route
 from cp.api.schemas import (
     FLAG,
@@ -128,13 +134,14 @@ def _item(
     request: web.Request, context: Context, past: PastCommit, transaction: Commit, events: Sequence[Event]
 ) -> Json:
     item = _commit(request, context, events, past.before)
+    item["position"] = position_of(transaction, past.commit)
     # Use the live view: an older page's view does not have the automatic rollbacks that newer pages list.
     item |= _guard(requester_of(request, context), context.live.view, transaction)
     # The control plane would write again what it wrote or copied.
     is_by_user = item["actor"] != ACTOR and not (
         "copiedBy" in item or item["actor"].startswith(OTHER_CLUSTERS)
     )
-    is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(past.commit)
+    is_undoable = is_by_user and not _may_belong_to_rescue(item) and not why_not_undoable(transaction)
     is_withheld = any(isinstance(event, AuditedEvent) and event.is_withheld for event in events)
     return item | {"undoable": is_undoable} | ({"keysWithheld": True} if is_withheld else {})
 

@@ -47,8 +47,9 @@ export function byline({ actor, time, reason, copiedBy }) {
 export function commitList(commits, actions = (_commit) => null) {
   const item = (commit) => {
     const { guard } = commit;
+    const name = commit.position ? `${commit.index}.${commit.position}` : commit.index;
     const undo = may("WRITE") && commit.undoable && !commit.keysWithheld &&
-      linkButton(href("change", { undo: commit.index, at: null }), "Undo");
+      linkButton(href("change", { undo: name, at: null }), "Undo");
     const head = h(
       "header",
       h("p", byline(commit), guard && [" ", guardBadge(guard)]),
@@ -56,7 +57,7 @@ export function commitList(commits, actions = (_commit) => null) {
     );
     return h(
       "li",
-      { key: commit.index },
+      { key: name },
       head,
       guard?.message && h("p.muted", sentence(guard.message)),
       resultList(commit),

@@ -196,10 +196,16 @@ def commits_by_users(
         query["at"] = str(page.older)
 
 
+def undone_transaction(reason: str) -> str:
+    """Return the transaction, as INDEX or INDEX.POSITION, that `undo` reverted with this reason; otherwise nothing."""
+    match = re.match(r"undo of (\d+(?:\.\d+)?)(?::|$)", reason)
+    return match[1] if match else ""
+
+
 def undone_index(reason: str) -> int | None:
     """Return the index of the transaction that `undo` reverted with this reason; None for another reason."""
-    match = re.match(r"undo of (\d+)(?::|$)", reason)
-    return int(match[1]) if match else None
+    name = undone_transaction(reason)
+    return int(name.partition(".")[0]) if name else None
 
 
 def commit_heading(commit: CommitSummary) -> str:

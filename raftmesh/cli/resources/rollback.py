@@ -6,7 +6,8 @@ changed since the plan. The control plane decides what is written (cp/api/resour
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import heapq
+from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 
 import click
@@ -24,7 +25,7 @@ from raftmesh.cli.parameters import (
     output_option,
     reason_option,
 )
-from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_index
+from raftmesh.cli.resources.history import commit_heading, commits_by_users, undone_transaction
 from raftmesh.cli.resources.plan import checking, print_plan
 from raftmesh.cli.resources.prune import requirements_of, selector_option
 from raftmesh.cli.resources.writing.confirmation import confirm_plan
@@ -85,9 +86,8 @@ def rollback(
 @command()
 @click.argument(
     "index",
-    type=click.IntRange(1),
     required=False,
-    help="a log index from `raftmesh history` (default: the latest change)",
+    help="a log index from `raftmesh history`, or INDEX.POSITION if transactions share it (default: the latest change)",
 )
 @mesh_option("", "the latest change in this mesh")
 @click.option("--actor", default="", help="the latest change by this user")
@@ -96,7 +96,7 @@ def rollback(
 @output_option()
 @connection_options
 def undo(
-    index: int | None,
+    index: str | None,
     mesh: str,
     actor: str,
     safeguards: Safeguards,
@@ -118,36 +118,58 @@ def undo(
         filters = {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
         with narration(output):
             commit = _latest_change(client, filters)
-            _expect_no_later_canary(client, commit.index, mesh, actor)
+            _expect_no_later_canary(client, commit, mesh, actor)
             print(f"undoing {commit_heading(commit)}")
-        index = commit.index
-    cause = f"undo of {index}" + (f": {reason}" if reason else "")
+        index = _name_of(commit)
+    elif not index:
+        raise CommandError("INDEX: must not be empty")
     return _restore(
         client,
-        {"undo": str(index)},
-        f"the state before {index}",
+        {"undo": index},
+        f"the state before {index.partition('.')[0]}",
         safeguards,
-        cause,
+        reason,
         output,
         is_unseen=is_unseen,
     )
 
 
+def _name_of(commit: CommitSummary) -> str:
+    return f"{commit.index}.{commit.position}" if commit.position else str(commit.index)
+
+
+def _changes_and_undos(client: Client, filters: Mapping[str, str]) -> Iterator[CommitSummary]:
+    """Yield the matching transactions, newest first, and the undos by other users than the filter's."""
+    yield from heapq.merge(
+        commits_by_users(client, filters),
+        _undos_by_others(client, filters) if "actor" in filters else (),
+        key=lambda commit: (commit.index, commit.position),
+        reverse=True,
+    )
+
+
+def _undos_by_others(client: Client, filters: Mapping[str, str]) -> Iterator[CommitSummary]:
+    query = {name: value for name, value in filters.items() if name != "actor"} | {"search": "undo of "}
+    for commit in commits_by_users(client, query):
+        if commit.actor != filters["actor"] and undone_transaction(commit.reason):
+            yield commit
+
+
 def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
     """Return the newest commit by a user of this cluster that changed something, and is neither undone nor an undo."""
-    undone: set[int] = set()
+    undone: set[str] = set()
     redone_guards: set[str] = set()
     client.index()  # the replica must not be behind
-    for commit in commits_by_users(client, filters):
-        if commit.index in undone:
+    for commit in _changes_and_undos(client, filters):
+        if str(commit.index) in undone or _name_of(commit) in undone:
             if commit.guard and commit.actor == GUARD_ACTOR:
                 # A user has undone the automatic rollback by its index, so the guarded change is in effect again.
                 redone_guards.add(commit.guard.id)
             continue
         if commit.guard and commit.guard.has_reverted and commit.guard.id not in redone_guards:
             print(f"skipping, since its guard has reverted it: {commit_heading(commit)}")
-        elif index := undone_index(commit.reason):
-            undone.add(index)
+        elif name := undone_transaction(commit.reason):
+            undone.add(name)
         elif commit.actor == GUARD_ACTOR and commit.guard is None:
             # The guard's record is gone or hidden, so this may be an automatic rollback.
             print(f"skipping a change by a guard: {commit_heading(commit)}")
@@ -162,8 +184,8 @@ def _latest_change(client: Client, filters: Mapping[str, str]) -> CommitSummary:
     raise CommandError("there is no change to undo in the history; see `raftmesh history`")
 
 
-def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -> None:
-    """Raise CommandError if a version canary started after this index. The history does not list such canaries."""
+def _expect_no_later_canary(client: Client, commit: CommitSummary, mesh: str, actor: str) -> None:
+    """Raise CommandError if a version canary started after this commit. The history does not list such canaries."""
     try:
         guards = client.guards(mesh=mesh)
     except CommandError as error:
@@ -173,7 +195,7 @@ def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -
         raise
     for guard in guards:
         canary = guard.canary
-        if canary is None or guard.resources or guard.index < index or actor not in ("", guard.author):
+        if canary is None or guard.resources or guard.index < commit.index or actor not in ("", guard.author):
             continue
         if guard.state in REVERTED_STATES:
             print(
@@ -185,7 +207,7 @@ def _expect_no_later_canary(client: Client, index: int, mesh: str, actor: str) -
             remedy = "abort it" if guard.state == "watching" else "start a canary to the former version"
             raise CommandError(
                 f"the latest change is the canary of {canary.service} to {canary.to}; to go back, {remedy}. "
-                f"To revert the change before it, run `raftmesh undo {index}`"
+                f"To revert the change before it, run `raftmesh undo {_name_of(commit)}`"
             )
 
 
@@ -202,17 +224,19 @@ def _restore(
     reason_headers(reason)
     params = {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
     proposal = client.request(PLAN_ROLLBACK, params=params)
+    if undoes := proposal.undoes or query.get("undo"):
+        reason = f"undo of {undoes}" + (f": {reason}" if reason else "")
     if not (operations := proposal.operations):
         show(output, {"written": False, "results": []}, f"nothing to do: nothing differs from {target}")
         return 0
     if is_unseen and (opening := proposal.opens_access):
         raise CommandError(
-            f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {query['undo']} --yes`"
+            f"reverting {opening[0]} may open access; if you mean to, run `raftmesh undo {undoes} --yes`"
         )
     if is_unseen and (guard_ids := proposal.overrides_guards):
         raise CommandError(
             f"this would bring back a change that guard {guard_ids[0]} has reverted; "
-            f"if you mean to, run `raftmesh undo {query['undo']} --yes`"
+            f"if you mean to, run `raftmesh undo {undoes} --yes`"
         )
     with checking():
         planned = client.plan(operations)

@@ -164,3 +164,23 @@ async def test_a_zone_resyncs_after_rejoining_global_and_neither_join_nor_leave_
 
     ran = await cli("sync", str(folder), "--check", api=zone)
     assert "kuma.io/origin" in ran.err and "drift" not in ran.out
+
+
+@pytest.mark.slow
+async def test_a_rollback_to_before_joining_leaves_what_belongs_to_global(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
+    zone, path = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east"), "/meshes/shop/meshratelimits"
+    address = f"grpc://127.0.0.1:{on_global.worker.ports['multizone.global.kds.grpcPort']}"
+    await zone.mesh("shop")
+    before = str((await zone.put(f"{path}/own", rate_limit("own", 1))).index)
+    await zone.put(f"{path}/own", rate_limit("own", 2))
+    assert (await cli("zone", "join", on_global.base, "--address", address, "--yes", api=zone)).status == 0
+    await on_global.put(f"{path}/theirs", rate_limit("theirs", 3))
+    await eventually(lambda: zone.worker.live.view.count("MeshRateLimit") == 2)
+    ran = await cli("rollback", "-m", "shop", "--to", before, "--yes", api=zone)
+    assert ran.status == 0 and "belong to Global" in ran.out, ran
+    limits = zone.worker.live.view.list("MeshRateLimit")
+    assert sorted(each.spec.rules[0].default.local.http.request_rate.num for each in limits) == [1, 3]
+    ran = await cli("rollback", "-m", "shop", "--to", before, api=zone)
+    assert ran.status == 1 and "roll back there" in ran.err, ran

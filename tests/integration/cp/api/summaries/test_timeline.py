@@ -116,6 +116,6 @@ async def test_transactions_that_share_an_index_keep_their_authors(api: Api) -> 
     items = (await api.get(f"/history/commits?automatic=false&size=1&at={applied.index}")).json["items"]
     shown = [(each["actor"], [result["name"] for result in each["results"]]) for each in items]
     assert shown == [("ben", ["b"]), ("ana", ["a"])]
-    undo = (await api.get(f"/history/rollback?undo={applied.index}")).json
-    assert [each["name"] for each in undo["operations"]] == ["a", "b"]
-    assert undo["warnings"] == [f"2 transactions (by ana, ben) share index {applied.index}; all are undone"]
+    assert (await api.get(f"/history/rollback?undo={applied.index}")).status == 409
+    undo = (await api.get(f"/history/rollback?undo={applied.index}.{items[0]['position']}")).json
+    assert ([each["name"] for each in undo["operations"]], undo["warnings"]) == (["b"], [])
