@@ -42,7 +42,7 @@ def work(services: int, proxies: int, kind: str) -> tuple[int, int]:
 
 def test_cost_of_an_endpoint_change_is_independent_of_mesh_size() -> None:
     runs, told = work(10, 30, "endpoint")
-    assert told == CLIENTS and runs < 10
+    assert told == CLIENTS and runs < 12  # two of them hash the routing, which a restore compares
     assert work(60, 30, "endpoint") == (runs, told)
     assert work(10, 60, "endpoint") == (runs, told)
 
