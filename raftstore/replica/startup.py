@@ -121,7 +121,8 @@ def _check_complete(config: StoreConfig, directory: DataDir) -> None:
     """Raise WrongDataDir if the replica has a part of its data, and cannot get the rest from peers."""
     check_restored(directory.path)
     peers = {*config.peers, *directory.addresses()} - {config.node_id}
-    if directory.recovering and not peers and not config.seeds:
+    # A replica that joins need not know a peer, because the leader connects to it.
+    if directory.recovering and not (peers or config.seeds or config.join):
         raise WrongDataDir(
             f"{config.data_dir} is incomplete, and there is no replica to rebuild it from; {INTERRUPTED}"
         )
