@@ -67,7 +67,7 @@ class History:
         self._entries: list[Entry] = []
         self._start = 0  # the position of the oldest retained entry; earlier ones are freed in batches
         self._bytes = 0
-        self.departed: deque[Resource] = deque(maxlen=DEPARTED_INSIGHTS_MAX)
+        self.departed: deque[Resource] = deque(maxlen=min(DEPARTED_INSIGHTS_MAX, commits_max))
         self._commits_max = commits_max
         self._bytes_max = bytes_max
 
