@@ -13,7 +13,7 @@ from tests.support.cp.worker import ApiFactory
 class BreaksOff(MemoryStore):
     """Its backup fails after the first piece."""
 
-    async def backup(self) -> AsyncIterator[bytes]:
+    async def backup(self, **options: object) -> AsyncIterator[bytes]:
         yield b"the first piece"
         raise Unavailable("the store process ended")
 

@@ -18,7 +18,7 @@ async def test_a_controller_that_fails_to_start_is_reported_as_a_stalled_control
 
     environment = api.worker.environment
     await eventually(
-        lambda: environment.running >= environment.leader_controllers > set(),
+        lambda: environment.running.keys() >= environment.leader_controllers > set(),
         "all controllers run",
         within_s=REACTION_S,
     )
