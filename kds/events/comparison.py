@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from kds.epochs import first_index, revert_count
 from kds.events import digests
@@ -17,6 +17,7 @@ from kds.events.digests import Range
 from kds.events.frames import Ask, Change, Compared, Contents, Differences, Digests, Frame
 from kds.events.limits import BATCH_BYTES, LISTED_MAX, RANGES_MAX, SLICE
 from kds.rules.held_changes import IDENTITY
+from kds.rules.sources import substitutes_in
 from mesh.documents.codec import encode_value
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -53,7 +54,7 @@ class Comparison:
         self._id, self._may_end = id, may_end
         self.done = False
         self._view, self._copy, self._with_status = view, copy, with_status
-        self._unread: Iterator[Resource] = iter(view.unordered())
+        self._unread: Iterator[Resource] = chain(view.unordered(), substitutes_in(view))
         self._items: list[digests.Item] = []
         self._own: digests.Digests | None = None
         self._received: deque[Digests | Contents] = deque()

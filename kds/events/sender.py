@@ -33,6 +33,7 @@ from kds.port import LiveViews
 from kds.rules.outgoing import UNSHARED_KINDS, OutgoingRules
 from kds.rules.receiver import Withheld
 from kds.rules.sent import changed_copies
+from kds.rules.sources import stored_or_substitute
 from mesh.features import Feature
 from mesh.records import LINK_POSITION, LINK_STATUS
 from mesh.resource import Resource, ResourceKey
@@ -287,7 +288,7 @@ class Sender:
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
         """Return a resource as it is sent to the receiver, or None if it is not sent. This also updates `withheld`."""
-        resource = view.get(*key)
+        resource = stored_or_substitute(key, view)
         copy = self._rules.convert(resource, view) if resource is not None else None
         if isinstance(copy, Withheld):
             self.withheld[key] = copy.reason

@@ -54,6 +54,7 @@ class Sources:
     def all(self, kind: str, view: View) -> Iterator[Resource]:
         """Yield the stored and computed resources of one kind, before their conversion for the receiver."""
         yield from (self._source(stored, view) for stored in view.list(kind))
+        yield from (substitute for substitute in substitutes_in(view) if substitute.kind == kind)
         if self._insights and kind == service_insights.KIND:
             yield from service_insights.service_insights(view)
         if self._parts and _suffix(kind):
@@ -62,7 +63,7 @@ class Sources:
 
     def get(self, key: ResourceKey, view: View) -> Resource | None:
         """Return the stored or computed resource with this key, or None if there is none."""
-        stored = view.get(*key)
+        stored = stored_or_substitute(key, view)
         if stored is not None:
             return self._source(stored, view)
         if self._insights and key.kind == service_insights.KIND:
@@ -76,6 +77,8 @@ class Sources:
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
         """Yield the keys of the sources that may differ after a change."""
         yield from changes.keys
+        if before.unreadable is not after.unreadable:
+            yield from before.unreadable.keys() | after.unreadable.keys()
         if self._last_resorts is not None:
             yield from self._last_resorts.affected(before, after, changes)
         if self._joins and (before.count("ZoneServices") or after.count("ZoneServices")):
@@ -103,6 +106,24 @@ class Sources:
             return stored
         services = (*stored.spec.available_services, *apart)
         return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=services))
+
+
+def stored_or_substitute(key: ResourceKey, view: View) -> Resource | None:
+    """Return a stored resource, or the strictest reading of one of Global's security policies that it cannot decode.
+
+    Without that, zones would delete their copy, and accept what the policy denies. A zone that refuses the reading as
+    invalid keeps its copy.
+    """
+    stored, record = view.get(*key), view.unreadable.get(key)
+    if stored is None and record and record.substitute and record.substitute.origin == "global":
+        return record.substitute
+    return stored
+
+
+def substitutes_in(view: View) -> Iterator[Resource]:
+    """Yield the resources that `stored_or_substitute` returns for keys that the view lacks."""
+    missing = (key for key in view.unreadable if view.get(*key) is None)
+    return filter(None, (stored_or_substitute(key, view) for key in missing))
 
 
 @lru_cache(maxsize=2)

@@ -375,6 +375,7 @@ class LiveView:
         changed += [(resource.key, None) for resource in self.view if resource.key not in present]
         self._check_decided()
         view, changes = self.view.with_changes(index, changed)
+        view = view.with_unreadable(self.unreadable)
         self.history = History(view)
         self.ready = True
         self._move(view)
@@ -404,11 +405,14 @@ class LiveView:
                     Record(event.key, event.value, event.index, event.created_ms, event.time_ms)
                 )
         if self._replayed is not None:
-            self._replayed, _ = self._replayed.with_changes(commit.index, changed)
+            self._replayed = self._replayed.with_changes(commit.index, changed)[0].with_unreadable(
+                self.unreadable
+            )
             self.history.append(commit, self._replayed)
             return
         self._check_decided()
         view, changes = self.view.with_changes(commit.index, changed)
+        view = view.with_unreadable(self.unreadable)
         self.history.append(commit, view)
         self._move(view)
         self._notify(changes, commit)

@@ -21,6 +21,7 @@ from kds.port import CallRefused
 from mesh.records import CLUSTER_ID, CONFIRMATION, LINK_POSITION, ZONE_PERMISSIONS
 from mesh.records.links import Allowed
 from mesh.records.permissions import Permissions
+from raftstore.types import Delete, Key, Put, Txn
 from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, difference, timeout
 
 
@@ -188,3 +189,44 @@ async def test_resources_over_the_zone_budget_sync_once_it_is_raised() -> None:
             )
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_a_zone_stays_closed_by_the_policies_that_a_restarted_global_cannot_decode() -> None:
+    deny = {"deny": [{"spiffeID": {"type": "Exact", "value": "spiffe://default/guest"}}]}
+    document = {"type": "MeshTrafficPermission", "name": "p", "spec": {"rules": [{"default": deny}]}}
+    denial = resource(document, is_global=True)
+    keys = [Key(*denial.key), Key("MeshTLS", "default", "p")]
+    damaged = (
+        b'{"spec": {"rules": [{"default": {"deny": 5, "mode": 5}}]}, "labels": {"kuma.io/origin": "global"}}'
+    )
+    async with cluster("global") as before, cluster("east") as zone:
+        async with served(before) as channel:
+            await before.write(MESH, denial)
+            running = asyncio.ensure_future(
+                client.run(channel, zone.link("east", is_global=False), [("zone", "east")])
+            )
+            await eventually(lambda: not difference(before, zone, "east"), within_s=REACTION_S)
+            running.cancel()
+        await before.store.submit(Txn(tuple(Put(key, damaged) for key in keys)))
+
+        after = TestCluster("global", before.store)
+        following = asyncio.ensure_future(after.live.run())
+        await after.write(timeout("t1"))
+        # A snapshot has no earlier version.
+        after.live.view, _ = after.live.view.with_changes(after.live.index, [(denial.key, None)])
+        after.live.history = History(after.live.view)
+        async with served(after) as channel:
+            link = zone.link("east", is_global=False)
+            running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+            await eventually(lambda: zone.live.view.count("MeshTimeout") == 1, within_s=REACTION_S)
+            await after.write(timeout("t2"))  # it follows the end of the comparison
+            await eventually(lambda: zone.live.view.count("MeshTimeout") == 2, within_s=REACTION_S)
+            assert [copy.spec for copy in zone.live.view.list(denial.kind)] == [denial.spec]
+            assert [copy.spec.rules[0].default.mode for copy in zone.live.view.list("MeshTLS")] == ["Strict"]
+
+            await after.store.submit(Txn(tuple(map(Delete, keys))))
+            await eventually(
+                lambda: not any(zone.live.view.list(key.kind) for key in keys), within_s=REACTION_S
+            )
+            running.cancel()
+        following.cancel()
