@@ -187,8 +187,6 @@ class Kind[SpecT = Any, StatusT = Any]:
             `/_resources` lists them separately, because kumactl exports nothing if it finds an unknown kind.
         kds: Where the kind is writable, and in which directions it is synced.
         hashed_name: Whether the copies that Global sends to zones get a hash suffix in their names.
-        holds_credentials: Whether users may put credentials into its headers, payloads or URLs. It is then encrypted at
-            rest, although it declares no key material.
         is_destination: Whether it is a service that outbounds and routes can refer to.
         has_insight: The name of the kind that holds its insights; "" if there is none.
         validate: Yields the errors that the types cannot express. A resource with errors is refused.
@@ -217,7 +215,6 @@ class Kind[SpecT = Any, StatusT = Any]:
     in_kumactl: bool = True
     kds: Kds = Kds.NONE
     hashed_name: bool = True
-    holds_credentials: bool = False
     is_destination: bool = False
     has_insight: str = ""
     validate: Validator[SpecT] = no_errors

@@ -301,6 +301,7 @@ def test_default_rbac_roles_are_read_only_and_hide_kinds_with_keys_from_viewers(
         "watch",
     }
     assert ("list", "meshtimeouts") in granted("view")
+    assert ("list", "meshjwts") in granted("admin") - granted("view")
     assert {("get", "meshidentities"), ("get", "meshexternalservices")} <= granted("admin") - granted("view")
 
 

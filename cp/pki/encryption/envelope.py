@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cp.trail.segments import has_revisions
 from mesh.records import GUARD_PLAN
 from mesh.records.record import RECORD_KIND
-from mesh.redaction import may_hold_keys, without_keys
+from mesh.redaction import Hide, may_hold, without_keys
 from mesh.registry import KINDS
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.types import Key
@@ -44,7 +44,7 @@ def is_sensitive(key: Key, value: bytes) -> bool:
 @cache
 def is_sensitive_kind(kind: str) -> bool:
     """Return whether a kind can contain keys or credentials, so that its records may be encrypted."""
-    return kind in KINDS and (KINDS[kind].holds_credentials or may_hold_keys(kind))
+    return kind in KINDS and may_hold(kind, Hide.ALL)
 
 
 def key_id_of(value: bytes) -> str:

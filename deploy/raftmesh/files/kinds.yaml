@@ -78,16 +78,10 @@ namespacedStatus:
 ofViewers:
 - containerpatches
 - meshcircuitbreakers
-- meshfaultinjections
 - meshgatewayinstances
-- meshglobalratelimits
-- meshjwts
 - meshloadbalancingstrategies
-- meshmetrics
 - meshmultizoneservices
 - meshpassthroughs
-- meshratelimits
-- meshretries
 - meshserviceprofiles
 - meshservices
 - meshtcproutes

@@ -272,7 +272,6 @@ KIND = PolicyKind(
     order=600,
     by_caller=True,
     has_otel_backends=True,
-    holds_credentials=True,
     log_files=_log_files,
     validate=validate,
     warn=policy_checks.warnings,

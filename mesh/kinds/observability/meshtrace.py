@@ -215,7 +215,6 @@ KIND = PolicyKind(
     in_kumactl=True,
     order=700,
     has_otel_backends=True,
-    holds_credentials=True,
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies report the spans of requests.",

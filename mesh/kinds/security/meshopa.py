@@ -246,7 +246,6 @@ KIND = PolicyKind(
     plural="Mesh OPAs",
     short="mopa",
     order=1160,
-    holds_credentials=True,
     validate=validate,
     warn=policy_checks.warnings,
     description="Lets Open Policy Agent decide about the HTTP requests that proxies receive.",

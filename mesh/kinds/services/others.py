@@ -174,7 +174,6 @@ MESH_ZONE_ADDRESS = Kind(
 
 MESH_OPEN_TELEMETRY_BACKEND = Kind(
     name="MeshOpenTelemetryBackend",
-    holds_credentials=True,
     scope="mesh",
     path="meshopentelemetrybackends",
     arg="meshopentelemetrybackend",

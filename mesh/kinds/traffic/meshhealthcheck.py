@@ -200,7 +200,6 @@ KIND = PolicyKind(
     short="mhc",
     in_kumactl=True,
     order=1200,
-    holds_credentials=True,
     protocols={
         "default.http": PLAIN_HTTP,
         "default.grpc": frozenset({"grpc"}),

@@ -405,7 +405,6 @@ KIND = PolicyKind(
     in_kumactl=True,
     order=100,
     is_route=True,
-    holds_credentials=True,
     protocols={"rules": REQUESTS},
     pattern_warnings=_pattern_warnings,
     validate=validate,

@@ -46,6 +46,9 @@ def test_only_records_that_may_hold_secrets_are_encrypted() -> None:
         "MeshGateway",
         "MeshExternalService",
         "MeshProxyPatch",
+        "MeshHTTPRoute",
+        "MeshJWT",
+        "MeshRetry",
     ):
         assert is_sensitive(Key(kind, "", "a"), b"{}"), kind
     assert is_sensitive(Key("Config", "", "a"), b"-----BEGIN PRIVATE KEY-----a")
