@@ -73,7 +73,9 @@ class Build:
 
     def create_policies(self, plane: ControlPlane) -> None:
         """Write the first version of each policy."""
-        self.write(plane, POLICIES)
+        # The first goes alone: concurrent writes may share an index, which then names no single change to undo.
+        self.write(plane, 1)
+        self.write(plane, POLICIES - 1)
         page = plane.call("GET", "/history?type=MeshHTTPRoute&name=policy-0")
         self.first_index = page["items"][0]["index"]
 
