@@ -98,6 +98,7 @@ def run(report: Report) -> None:
         _restarts(builds, 1 if report.quick else REPEATS)
         for build, without_mb in zip(builds, without_history_mb, strict=True):
             with build.replica(WORKERS) as plane:
+                _until_at_rest(plane)  # a write would time out while all workers replay the log
                 build.write(plane, int(changes * WORKERS_SHARE))
                 added_mb = _memory_at_rest_mb(plane) - without_mb
                 build.samples[f"{_ADDED}, {WORKERS} workers", "MB"].append(added_mb)
@@ -177,8 +178,12 @@ def _restarts(builds: Sequence[Build], turns: int) -> None:
                 build.samples["restart, CPU", "s"].append(plane.cpu_s())
 
 
-def _memory_at_rest_mb(plane: ControlPlane) -> float:
+def _until_at_rest(plane: ControlPlane) -> None:
     asyncio.run(Race(plane, 0, 0).quiet())
+
+
+def _memory_at_rest_mb(plane: ControlPlane) -> float:
+    _until_at_rest(plane)
     return plane.memory_mb()
 
 
