@@ -161,11 +161,13 @@ async def _admit(
         require_current(context)
     match = request.match_info
     route = routes[match.handler] if match.http_exception is None else None
+    # Unknown paths require a user, to not reveal which paths exist.
+    right = route.right if route else Right.READ
+    await authorizer.wait_for_roles(right)
 
     def authorize() -> None:
         request.pop(USER, None)  # it may be from an older view
-        # Unknown paths require a user, to not reveal which paths exist.
-        authorizer.admit(request, route.right if route else Right.READ)
+        authorizer.admit(request, right)
         if route is not None:
             check_scope(request, route.scope)
 

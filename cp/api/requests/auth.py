@@ -28,6 +28,8 @@ from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import read_revocations, time_for, unverified_claims
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User, own_meshes
 from cp.http_errors import Problem
+from cp.limits import INDEX_WAIT_S
+from mesh.records import ADMINISTRATORS_BOUND
 from mesh.records.guards import Author
 
 USER = web.RequestKey("user", User)
@@ -43,6 +45,15 @@ class Authorizer:
         api = context.config.api_server
         named = {context.hostname, urlsplit(api.root_url).hostname, urlsplit(api.gui.root_url).hostname}
         self._names = frozenset(name.lower() for name in (*named, *api.authn.host_names) if name)
+
+    async def wait_for_roles(self, right: Right) -> None:
+        """At the first start with RBAC, wait a while for the administrators' binding: clients take a 403 as final."""
+        live = self._context.live
+        if right in _OPEN or self._context.config.access.type != "rbac":
+            return
+        deadline = time.monotonic() + INDEX_WAIT_S
+        while ADMINISTRATORS_BOUND.stored(live.view) is None and (left_s := deadline - time.monotonic()) > 0:
+            await live.wait_for(live.index + 1, left_s)
 
     def admit(self, request: web.Request, right: Right) -> None:
         """Authorize a request. Raises Problem: 401 without a user, 403 without the right or if it is cross-site."""

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections import Counter
 from typing import Any
 
 import pytest
 
 from chaos.memory.store import MemoryStore
+from chaos.waiting import REACTION_S, eventually
+from cp import initial_resources
 from cp.auth.tokens import USER, verify
 from mesh.admission.defaults import default_mesh, default_policies
 from tests.support.cp.initial_resources import until
@@ -164,3 +167,25 @@ async def test_a_new_mesh_gets_no_default_policies_of_the_kinds_that_it_skips(ma
     assert (await api.put("/meshes/m", mesh)).status == 201
     there = {(resource.kind, resource.name) for resource in api.worker.live.view if resource.mesh == "m"}
     assert {kind for kind, _ in there} == {"MeshCircuitBreaker", "MeshLoadBalancingStrategy"}
+
+
+async def test_a_write_that_precedes_the_binding_of_the_administrators_succeeds(
+    make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_bind, bind = threading.Event(), initial_resources._bind_administrators
+
+    def bind_late(*arguments):
+        may_bind.wait(60.0)
+        return bind(*arguments)
+
+    monkeypatch.setattr(initial_resources, "_bind_administrators", bind_late)
+    api = await make_api(KUMA_ACCESS_TYPE="rbac")
+    (inflight,) = api.worker.metrics.http_inflight.describe()
+    sample = api.worker.metrics.registry.get_sample_value
+    write = asyncio.create_task(api.put("/meshes/first", {"type": "Mesh", "name": "first"}))
+    try:
+        await eventually(lambda: write.done() or sample(inflight.name) == 1, within_s=REACTION_S)
+        assert (await api.get("/healthy")).status == 200
+    finally:
+        may_bind.set()
+    assert (await write).status == 201

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from mesh.records import ADMINISTRATORS_BOUND
 from tests.support.cp.worker import OPEN, Answer, Api
 
 REMOTE = {"X-Forwarded-For": "10.0.0.1"}
@@ -30,12 +29,8 @@ def binding(name: str, user: str, *roles: str) -> dict[str, Any]:
 
 
 async def until_there(api: Api, kind: str, name: str, mesh: str = "") -> None:
-    """Wait for a resource, and for the administrators' binding: a new cluster creates both at the same time."""
-    live, needs_binding = api.worker.live, api.worker.config.access.type == "rbac"
-    while live.view.get(kind, mesh, name) is None or (
-        needs_binding and ADMINISTRATORS_BOUND.stored(live.view) is None
-    ):
-        assert await live.wait_for(live.index + 1, 60.0)
+    while api.worker.live.view.get(kind, mesh, name) is None:
+        assert await api.worker.live.wait_for(api.worker.live.index + 1, 60.0)
 
 
 async def apply(api: Api, *documents: dict[str, Any], **options: Any) -> Answer:
