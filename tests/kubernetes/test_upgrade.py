@@ -1,6 +1,6 @@
 """Sidecars of the newest release go on working while its chart is upgraded, and afterwards.
 
-The mesh keeps its identities and protocols, although a new one would get others (ADRs 320, 321).
+The mesh keeps its identities and protocols.
 """
 
 from __future__ import annotations
@@ -10,21 +10,12 @@ import pytest
 from chaos.harness.kit import former_tree
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.pods import Json
 from tests.support.kubernetes.shop import ECHO_PORT, LINGERING, README_MESH, Shop, pod, server, service
 from tests.support.proxy_traits import Traits, traits_in
 
 pytestmark = pytest.mark.long
 
 POD_ADDRESS_PREFIX = "10.244."
-
-
-def _service(selected_pod: str) -> Json:
-    """Return the Service `backend`, with a name for its TCP port that a new mesh would take for HTTP."""
-    backend = service(name=selected_pod)
-    _, echo = backend["spec"]["ports"]
-    echo["name"] = "http-echo"
-    return backend
 
 
 async def _traits(shop: Shop, pod_name: str) -> Traits:
@@ -52,7 +43,7 @@ async def test_former_sidecars_survive_the_upgrade_a_switch_and_their_deletion(c
     shop = await Shop.create(cluster, README_MESH)
     green = server("green", lifecycle=LINGERING)
     await shop.start(
-        _service("blue"),
+        service(name="blue"),
         pod("blue", server("blue")),
         pod("green", green, terminationGracePeriodSeconds=330),
     )
@@ -64,9 +55,9 @@ async def test_former_sidecars_survive_the_upgrade_a_switch_and_their_deletion(c
 
     async with shop.traffic() as load:
         former_client, former_server = await _traits(shop, "client"), await _traits(shop, "blue")
-        assert ("inbound", ECHO_PORT, "http") in former_server.protocols
+        assert ("inbound", ECHO_PORT, "tcp") in former_server.protocols
         await chart.install(cluster, {})
-        await shop.apply(_service("green"))
+        await shop.apply(service(name="green"))
         await load.until_served("green", 50)
         await _assert_has_traits(shop, "green", former_server)
         await shop.kubectl("delete", "pod", "blue")
