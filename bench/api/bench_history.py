@@ -2,6 +2,9 @@
 
 RAFTMESH_BENCH_CHANGES sets another number of changes. A former build (--against) gets the same writes, in turns.
 The memory that the history adds is the difference from a replica that has the same policies, each written once.
+
+Memory is the proportional set size of all processes of the replica. Most of its growth is the recent commits that
+each worker keeps for watches. Most of a restart is the replay of the log since the last snapshot.
 """
 
 import asyncio

@@ -2,6 +2,15 @@
 
 Each ablation is a service in the same two Envoys, from whose listeners a MeshProxyPatch removes one feature, or in
 whose cluster it changes one TLS setting.
+
+Each feature has a purpose:
+
+    the filter that marks a failing instance   avoids an instance that only responds with 404
+    the statistics of server and caller        `top`, canaries and most of `doctor`
+    the router's statistics by status          counters that `doctor` and the web UI read
+    the loggers of attempts                    name the instance behind a retried failure
+    the idle loggers                           `tap`
+    the filter for WebSockets                  WebSockets beside Kuma's proxies
 """
 
 from typing import Any, NamedTuple

@@ -1,6 +1,26 @@
 """Real Envoys in the README's mesh, beside two bare ones, the last release or --against, and Kuma (KUMA_CP, KUMA_DP).
 
-RAFTMESH_BENCH_CASES names some of the cases, separated by commas. docs/development/benchmarks.md describes them.
+RAFTMESH_BENCH_CASES names some of the cases, separated by commas.
+
+It needs root, and Debian's nginx, libnginx-mod-http-echo, nghttp2-client and curl. All systems run the same Envoy
+with one worker, mTLS and their own default policies. They take turns, except in `failing` and `dropped`.
+
+    cpu, grpc    CPU time of all proxies for an HTTP request, and a unary gRPC call, of 1 kB
+    large        the same for a response of 1 MB
+    remote       the same for a call to another zone
+    connection   the same with a connection for each request, and with TLS 1.2 or without ML-KEM; both are
+                 cheaper, but recorded traffic would lose its post-quantum protection
+    profile      what removing each feature saves
+    slow         the latency while one of five instances takes 500 ms instead of 10 ms
+    failing      failed requests while one of five responds with 500 for a minute
+    dropped      failed requests while the packets to one of two instances are dropped for two minutes
+    balancing    the share of requests that reach a bad instance, without retries, beside round robin
+    placement    the same with the instances in this zone, in another, behind an egress, or in both
+    memory       the memory of both sidecars for a paused download
+    zones        one download from a zone that is 50 ms away; our stream window allows at most 84 MB/s
+
+Requests to a bad instance arrive at a fixed rate, whether or not earlier ones have ended. Differences of 0.03 in a
+ratio are noise.
 """
 
 import asyncio

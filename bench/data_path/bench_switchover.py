@@ -1,6 +1,9 @@
 """The time without writes at a switchover of Patroni: through the mesh, and behind two configurations of HAProxy.
 
 Three equal clients write during the same switchovers. HAProxy and its clients run on a host without a proxy.
+
+Each keeps a connection, writes every 50 ms, and reconnects after a failure. The result is the longest time between
+two acknowledged writes, which includes the time in which no member of Patroni accepts any.
 """
 
 import asyncio

@@ -5,6 +5,9 @@
               +--> dnsmasq ----------------+
 
 They are measured in turns. Needs the Debian packages dnsperf and dnsmasq-base.
+
+dnsmasq has no cache here, so it forwards as many queries as the others. The rate is measured with 100 queries at a
+time, and the response times at 500 queries per second.
 """
 
 import contextlib

@@ -3,6 +3,10 @@
 Kuma's chart comes from KUMA_CHART, and its programs from KUMA_CP, KUMA_DP and KUMACTL. RAFTMESH_BENCH_PROXIES is the
 number of simulated pods, and RAFTMESH_BENCH_MINUTES how long each side may take to configure them.
 The mesh has mTLS, and only MeshServices.
+
+The ten new pods are real; their writes are all requests of the control plane that create, change or delete, until 25
+s after the last is ready. The other pods exist only in the API server. They pass the real injector, and each has a
+simulated Envoy that presents the pod's token and reaches five Services.
 """
 
 import asyncio

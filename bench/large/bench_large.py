@@ -3,6 +3,14 @@
 RAFTMESH_BENCH_SERVICES chooses the sizes. Kuma's programs come from KUMA_CP and KUMA_DP, the former build from
 --against. Both are left out above 1,000 services, where one start of their Envoy takes minutes. The sides run one
 after the other, because an idle Kuma takes CPU time from the others.
+
+The services speak HTTP and have two instances, with mTLS, redirected traffic and no requests. The real Envoy has two
+workers. Bytes and the control plane's CPU time are those of three simulated proxies that connect after a first one.
+With destinations on demand, one simulated instance asks for ten, and the measured proxies are further instances of
+its service.
+
+Envoy's private memory exceeds what it has allocated, mostly by the free lists of the allocator. Releasing these in
+the background (`memory_allocator_manager`) returns too little to be worth it.
 """
 
 import asyncio

@@ -3,6 +3,10 @@
 Each second, 19 instances get another address, and a route changes; each of these reaches 100 proxies. Each minute, 100
 proxies are replaced by new ones. RAFTMESH_BENCH_PROXIES and RAFTMESH_BENCH_MINUTES choose size and duration. Memory
 rises until the windows of the past are full, so its growth is that of the last half.
+
+The store grows for half an hour, until its feed is full, and the worker for five minutes. The table of resources that
+were unacknowledged when a proxy left grows for longer; it holds at most 10,000 proxies. `pytest tests/faults -k
+churn` checks the same in virtual time, for services that come and go under new names.
 """
 
 import asyncio

@@ -1,6 +1,9 @@
 """10,000 proxies on one replica with two workers, and the share of each process in each kind of work.
 
 The mesh and its changes are those of `peers`. RAFTMESH_BENCH_PROXIES chooses another size.
+
+The store's share matters, because two things do not spread over cores: the store is one process, and each worker
+holds the whole mesh and applies every change of it.
 """
 
 import asyncio

@@ -6,6 +6,10 @@ RAFTMESH_BENCH_RUNS another number of runs.
 
 Most of a run is waiting. So all runs have their replicas at the same time: they take each step in turns, and share the
 waits. RAFTMESH_BENCH_MEMORY=no leaves out the steps that follow the commands, and with them the longest waits.
+
+The times are the replica's CPU time until it is quiet again, so that of `apply` includes serving the change. The cost
+for one service grows with the mesh, because a check selects its proxies, merges all policies for outbounds, and looks
+for overridden policies. With py-spy in PATH, each command that misses its target gets a profile.
 """
 
 import asyncio

@@ -1,6 +1,10 @@
 """All proxies connect at once to a replica with little CPU, as after the loss of another one. Needs root.
 
 300 proxies at 3 % of a core are a rough model of 10,000 on a whole one. They reconnect as real proxies do.
+
+They have the connect timeout and back-off of our bootstrap, but send no pings. A write is tried every five seconds,
+with a deadline of ten. The results are the share of failed writes, and the times until a tenth, half and all of the
+proxies are served. A former build runs for twice our time.
 """
 
 import asyncio

@@ -2,6 +2,9 @@
 
 Each build has its own control plane and host, and both hosts are measured during the same intervals. A third
 host, of this build, has two HTTP checks.
+
+The hosts share the pages of their programs, so a single host has a larger PSS. Most of the memory of the runner and
+the reconciler is imported code. One process for both would need less, but would run the runner as root.
 """
 
 import asyncio

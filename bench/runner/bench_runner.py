@@ -1,6 +1,11 @@
 """What a sidecar costs until it is ready, in turns with another build (--against) and kuma-dp (KUMA_DP, of Kuma 2.14).
 
-Each build has its own control plane, and kuma-dp joins ours. docs/development/benchmarks.md describes the cases.
+Each build has its own control plane, and kuma-dp joins ours.
+
+A sidecar with one inbound joins the README's mesh, without redirection or a DNS server. CPU time is that of the
+runner and Envoy together. Private memory is the runner's anonymous memory, since a node shares the pages of programs
+among its pods. One case models an image whose base lacks the bytecode of the standard library, which Python would
+compile at each start.
 """
 
 import os

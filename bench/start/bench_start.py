@@ -2,6 +2,9 @@
 
 The path of a kumactl comes from KUMACTL, a former build from --against. All sides are measured in turns; the results
 are medians. Each runs once before, which compiles its modules and loads its files.
+
+Each command reads a configuration file and asks a real replica. A replica is ready when `/ready` returns 200; it
+creates its signing keys afterwards. Memory is the resident set.
 """
 
 import asyncio

@@ -11,6 +11,9 @@ On a busy machine, a process that gets no CPU does not tick either. So each gap 
 the wall clock; without the time for which the process was ready to run but no CPU was free; and as CPU time
 of the event loop alone (stall_store.py). The second is what raftmesh causes. The first is relevant for a
 machine without other load. For comparison, the gap is also measured while only the writes continue.
+
+A follower that catches up from the log misses 50 MB of it. Idle replicas tick every 10 ms here, so that their pauses
+do not count as gaps.
 """
 
 import asyncio

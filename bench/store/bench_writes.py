@@ -11,6 +11,14 @@ and with few cores it limits the rate.
 
 Baselines, measured before each load: one fdatasync of the same size, and one round trip on loopback. A
 single write needs at least one of each, one after the other.
+
+A lone write does not reach etcd's rate: it waits for two fdatasyncs, and for six processes that wake up in turn. Most
+of its CPU time is in the interpreter, where no function stands out, so only a compiled Raft core and state machine
+could close the gap. The sync runs in a thread, although both alternatives need less CPU time. In the event loop, a
+stalled disk would block heartbeats, reads and the transfer of leadership. With `io_submit`, the latency is higher,
+because the kernel's thread runs on the event loop's core.
+
+Several machines, several client processes, and values larger than 10 KB are not measured.
 """
 
 import statistics

@@ -4,6 +4,9 @@ The replicas are real, with TLS and tokens. The proxies are gRPC clients, each w
 Each calls 20 services and is called by 20. In the outage no application accepts connections, and each request is tried
 at all instances of its service. The budget includes the diagnosis that the leader repeats while its metrics are read.
 Envoy's part is in traffic_envoy.py.
+
+The CPU time is the difference from the same replicas without reports. A longer interval between reports would save
+CPU time, but break the promise that an outage is listed within 45 s.
 """
 
 import asyncio

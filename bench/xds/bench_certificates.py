@@ -4,6 +4,9 @@ A certificate is a new P-256 key and one signature of the authority. Baselines, 
 which only signs, and `openssl ca`, which makes certificates for existing requests in one process.
 
 The rotation runs a real replica with its log on disk, the real command, and simulated Envoys over TLS.
+
+Signing is only a part of it: in each of the three steps, every proxy is also sent a secret, and its insight is
+written and read.
 """
 
 import asyncio

@@ -18,6 +18,10 @@ number of streams, until the last ACK.
 The growth at the end compares the endpoint change in the first size with the others. Its service has 20
 clients in all of them, so a value much above 1 would mean that the cost depends on the size of the mesh.
 Not included: TLS, tokens, registration (see `ack`).
+
+RAFTMESH_BENCH_XDS=1000x5000 measures another size (SERVICESxPROXIES). CPU time and memory are those of the control
+plane's process, with gRPC's threads and buffers. A CA rotation updates all certificates in one event-loop iteration
+here; in a real replica, each has its own.
 """
 
 import json
