@@ -159,7 +159,12 @@ def _facts(options: Options, envoy_version: str) -> dict[str, bool]:
 
 
 def _may_have_links(resource: Mapping[str, Any] | None) -> bool:
-    """Return whether a Dataplane has a TCP port at which it also calls the other instances of its service."""
+    """Return whether a Dataplane has a TCP port at which it also calls the other instances of its service.
+
+    Such a proxy does not cap retransmissions, so that a cluster's own timeout decides when a member is lost. The links
+    cannot be exempted alone, because inbound connections inherit their options from one listening socket. Nor can the
+    control plane decide, because new socket options replace the listener, which closes the links.
+    """
     # The resource has not been validated yet. The control plane will name its faults.
     with contextlib.suppress(AttributeError, KeyError, TypeError):
         networking = (resource or {})["networking"]

@@ -6,6 +6,9 @@ lists them meanwhile, so that they still decide after a restart. A MeshService t
 
 A MeshService that selects by workload keeps that selector until it is deleted, or all Dataplanes of the workload carry
 its service tag. Other proxies therefore cannot take it over with their tags.
+
+If the oldest Dataplane or the majority decided, a restart or a scale-up would change the service. If a differing
+instance were refused, no rolling update could add a port.
 """
 
 from collections.abc import Sequence

@@ -3,6 +3,8 @@
 With `resolve` in nsswitch.conf, glibc asks systemd-resolved over a Unix socket, where no rule sees the query. So `dns`
 is inserted before it, but only if resolv.conf names just resolved's stub. Resolved cannot instead use the runner as the
 server for the mesh's domains: a HostnameGenerator may use any domain, and unknown names would circle between the two.
+
+Beside other servers than the stub, `dns` would bypass resolved's DNSSEC, DNS over TLS and routing domains.
 """
 
 import re

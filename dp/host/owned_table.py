@@ -2,6 +2,8 @@
 
 The kernel deletes it when the process exits.
 See the table flag `owner` in nft(8); it needs Linux 5.12 and libnftables 0.9.9.
+
+So it cannot hold the redirection itself, which must stay if the reconciler dies.
 """
 
 import ctypes

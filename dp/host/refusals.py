@@ -7,6 +7,9 @@ host, `connect` fails before Envoy accepts, also if the server is unreachable, s
 
 Redirecting only if a socket matches would miss applications on other ports, and fail the calls during a reload. Probing
 every call would put Python into each connection.
+
+If a probe gets no response within five seconds, the SYN is dropped and TCP repeats it. So the client's own timeout
+applies to a dead server, and none of ours to a slow one.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,8 @@
-"""The routes that the redirection rules need. They are outside the main table, so the host's own routes stay."""
+"""The routes that the redirection rules need. They are outside the main table, so the host's own routes stay.
+
+A route for the virtual IPs in the main table would capture networks that really use that range. The route leads to
+loopback, because one through a network interface disappears with the link.
+"""
 
 import contextlib
 import logging

@@ -8,6 +8,20 @@ The chains and the beginning of each comment are those of Kuma, so that either p
 
 Root's traffic is not exempt, because package managers and agents would bypass the mesh unnoticed. By default, only the
 queries to known name servers are redirected, because the runner cannot learn which server a datagram was for.
+
+Unlike a pod, a machine forwards traffic, and has connections that are older than the rules. So only traffic for the
+host's own addresses is inbound, and it is redirected after the rules of other programs, except at `protectPorts`. New
+rules replace old ones in one step for each table, so a renewal lets no connection past the proxy.
+
+NAT decides once for each conntrack entry. So a call's SYN is dropped while it matches an unredirected entry, such as
+that of an earlier connection of the sidecar. In a container, which cannot shorten the timeouts, that takes up to ten
+seconds, or two minutes if the entry was never answered. A conntrack zone for the proxy's user would lose unsent data,
+because the packets of a closed socket have no owner. A zone by socket mark would need CAP_NET_ADMIN for every Envoy.
+
+Health probes have their own source address, because MariaDB blocks one whose connections never log in. They bind the
+pass address, and a rule translates it by their TTL. If they bound their own, the rules of kumactl would redirect them
+to Envoy, and they would always pass. Without redirection they have none, because a loopback source cannot reach a
+port that Docker publishes.
 """
 
 from collections.abc import Iterator, Sequence

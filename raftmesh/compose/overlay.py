@@ -4,6 +4,14 @@ raftmesh-certificates -> raftmesh-1 -> raftmesh-setup -> web-sidecar -> web
                                           web-network -^
 
 Only network settings are copied from the application, because any other value may be a secret.
+
+A small container owns each service's network namespace, so the application and its sidecar can each restart. With a
+sidecar in the application's namespace, the first calls would be plaintext, and a restart would strand the sidecar. A
+sidecar injector with Docker's socket would be root on the host. Compose cannot scale a group of containers, so
+instances are services that extend the original.
+
+There are no virtual IPs, which would break the failover of nginx and Redis Sentinel. Nor is there a further network
+for the sidecars, because host names, `hostname -i` and Traefik could choose its addresses.
 """
 
 import hashlib

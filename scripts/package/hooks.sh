@@ -3,6 +3,8 @@
 #
 # A package manager replaces files under running processes, which still import modules and start children. So nothing
 # runs from dist/, which it owns. Each installation gets hard links in versions/, and `current` leads to the newest.
+# Purging deletes no data, which may hold the only copy of a CA. iptables is not bundled, because it must match the
+# host's other firewall tools.
 set -eu
 umask 022
 ROOT=/usr/lib/raftmesh

@@ -11,6 +11,10 @@ the proxy's insight:
 
 Refusing while the log has an open stream would make a move after a loss of power wait for the keep-alive. A duplicate
 that was served without registration would get certificates. Tokens that were bound to addresses could not move.
+
+After a refusal, further attempts are refused without a ping, so that a clone cannot win the race at a failover. So a
+planned move waits for two to three minutes if the new machine started first, unless the Dataplane is deleted. Pods
+are exempt, because Kubernetes decides which pod has a name.
 """
 
 import re

@@ -25,4 +25,15 @@ results.py        the records of a test
 findings.py       one finding for each cause, with the texts of weaknesses.py
 verdict.py        the statuses, the last line and the exit status
 reports.py        JSON, JUnit and HTML
+
+A test observes the calls without faults, and plans the scenarios of each call and service. For each one, it injects
+the fault under load, waits for the recovery, and verifies the data. These rules decide its judgment:
+
+- A fault that no traffic has met is not tested, and never passes.
+- A hang delivers the requests, and withholds the responses. Dropping them would hide a write that a retry doubles.
+- A finding that rests on one scenario must recur in one of two repetitions, if a stall of the machine could explain
+  it. A crash is never withdrawn, and neither is damage that no other finding explains.
+- The control plane is only blamed if as many checks succeed without a fault, and the scenario then fails again.
+- A finding is accepted if any accepted scenario lists it, because chance decides which others show it, too.
+- A volume is never restored, because that would overwrite the user's data.
 """

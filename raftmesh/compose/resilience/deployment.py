@@ -1,4 +1,8 @@
-"""The running containers of an application, with or without the overlay."""
+"""The running containers of an application, with or without the overlay.
+
+A paused or killed container would outlive a killed test. So another container serves as the project's lock, and lists
+the containers that ran, which the next run restores.
+"""
 
 import asyncio
 import contextlib

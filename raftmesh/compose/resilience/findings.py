@@ -1,4 +1,15 @@
-"""Derives the findings of a test from the symptoms of its scenarios: one for each cause. Pure."""
+"""Derives the findings of a test from the symptoms of its scenarios: one for each cause. Pure.
+
+The verification only says that data is wrong. The fault and the call name the cause:
+
+- missing-acknowledgement: each check sends something to the callee, which does not respond to it.
+- unhandled-failure: a call was cut, but every check succeeded.
+- interrupted-write: the caller itself was ended.
+- unsafe-retry: a response was late.
+- lost-data: a store was ended. That may only show once its caller has stopped ignoring its errors.
+
+If one of these rules names a wrong cause, report a further fact instead of adding an inference.
+"""
 
 import itertools
 import re

@@ -3,6 +3,10 @@
 Each line of its input is a Fault in JSON, which replaces the former one at once, or `null`. It responds to each with a
 Sample. When its input ends, so does the fault. Every rule leads through a queue that the kernel bypasses if nobody
 reads it, so the fault also ends if this process is killed.
+
+Its container joins a network namespace of the project, never the host's. It has NET_ADMIN and NET_RAW, but no volume
+and no Docker socket. Of each packet it sees only the beginning, and it reports only addresses, ports, counts, times
+and 4xx statuses.
 """
 
 from __future__ import annotations

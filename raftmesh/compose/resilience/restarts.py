@@ -1,4 +1,13 @@
-"""The experiments that restart services while no check runs: at another address, or without a callee."""
+"""The experiments that restart services while no check runs: at another address, or without a callee.
+
+Docker gives a starting container the lowest free address, so idle containers, the *placeholders*, occupy those that a
+service must not get or lose. A moved service returns afterwards, or the next container that restarts would fill the
+gap. A stale address is judged by the caller's attempts to connect, so it is also found for a call that the check does
+not need.
+
+A start without a callee really stops that callee. A network fault would be cheaper, but a stopped service also has no
+name, and that makes programs such as nginx exit. An exit with a restart policy passes, unless the callee is optional.
+"""
 
 import contextlib
 import time

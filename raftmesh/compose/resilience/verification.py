@@ -1,4 +1,8 @@
-"""Decides whether a scenario has damaged the data, also when an earlier one already has."""
+"""Decides whether a scenario has damaged the data, also when an earlier one already has.
+
+After earlier damage, a verification that prints only the damage, such as "6 lost", makes the data `unchanged`, or
+`failed` when that text changes. With other output, it is `unknown`.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable

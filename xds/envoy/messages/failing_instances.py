@@ -6,6 +6,10 @@ responses to all callers. So it marks the 4xx of an application that serves nobo
 The filter also runs for successes, because without the gaps between them, bad requests could eject a quiet instance. If
 every 4xx counted, eight bad requests would eject a healthy instance. If the instance became unready, one client could
 take it from all others.
+
+Each worker thread counts by itself. If one gets hardly any good requests, a burst of bad ones can eject a healthy
+instance, but only at the proxy that sends them. A client without a proxy can see the mark. Envoy's success-rate
+detector has no lower limit, so one error would eject an instance whose siblings have none.
 """
 
 from mesh.naming import FAILING_HEADER

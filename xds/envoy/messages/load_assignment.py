@@ -10,6 +10,12 @@ at the lowest priority, which a client uses only after it has ejected most of th
 Priorities alone cannot both spare the last reachable instance and avoid a dead rack. Outlier detection learns only from
 failed requests, load reports are late and may be lies, and a probe of the control plane fails for the dead and the
 cut-off alike. Health checks at all times would cost every mesh connections that it almost never needs.
+
+Envoy warms the checked cluster while the former one serves, so no request reaches an unchecked endpoint. A check
+offers the ALPN protocol `raftmesh-check`, which a TCP inbound of our runner completes without connecting to the
+application. Without mTLS, it shows only that the port accepts connections. With mTLS, an unreachable endpoint does
+not give way to another service at its address, because a proxy could otherwise displace a service by claiming that
+address.
 """
 
 import math

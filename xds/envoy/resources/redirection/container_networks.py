@@ -5,6 +5,18 @@
 
 An address only selects the service whose policies apply, and whose identity the server must prove. So a false claim of
 an address can make calls fail, but does not divert them.
+
+Only proxies with the same tag `raftmesh.io/container-network` see a claim, and a token must allow that tag. Of two
+claims, the proxy that connected last wins. Calls to unclaimed addresses are closed, unless the service has the label
+`raftmesh.io/calls-outsiders`. A killed sidecar keeps its claim until it returns or is deleted, so an outsider that
+gets its address cannot be called meanwhile.
+
+A catch-all inbound at port 49151 serves the undeclared ports. They cannot be declared as they open, because the first
+call comes sooner. Their protocol is not detected, because a server that speaks first would wait. HTTP ports keep the
+client's HTTP version on all hops, because gRPC endpoints are often written as `http://` URLs.
+
+A probe holds each SYN for up to 250 ms, so that a closed port is refused. After that, Envoy gets the connection, so
+one to a silent address opens and then fails.
 """
 
 from msgspec.structs import replace
