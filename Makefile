@@ -150,7 +150,7 @@ test-smoke: setup
 integration: setup ## run the integration tests that `make test` leaves out, except for slow and long ones; needs no root
 	$(call pytest,3,not (slow or long),tests/integration $(WITHOUT_SMOKE_TESTS))
 
-# The real OPA, for the tests of MeshOPA (docs/security/opa.md). If it cannot be installed, they are skipped.
+# The real OPA, for the tests of MeshOPA (docs/security/end-users.md). If it cannot be installed, they are skipped.
 export OPA_TOOLS ?= $(abspath .venv-opa)
 
 # Install OPA for the tests from conda-forge; needs micromamba

@@ -1,4 +1,25 @@
-"""The claims of Kuma's tokens. Imports no cryptography, because commands build them before they call the API."""
+"""The claims of tokens. Imports no cryptography, because commands build them before they call the API.
+
+Every token has `kid`, `jti`, `iat`, `nbf` and `exp`. Kuma defines these further claims:
+
+| token | claims |
+|---|---|
+| user | `Name`, `Groups` |
+| dataplane | `Mesh`, `Name`, `Workload`, `Tags`, `Type` |
+| zone | `Zone`, `Scope` |
+
+In Kuma 2.14, `Tags` are those of inbounds, `Type` can name a zone proxy, and the scopes are `ingress` and `egress`.
+In 3.0, `Tags` are labels, `Type` is only `dataplane`, and the scope is `cp`. We accept both. Kuma ignores our claims:
+
+| claim | meaning |
+|---|---|
+| `InZone` | the only zone in which a dataplane token is valid |
+| `Binding`, `Dataplane` | the labels and tags that the proxy may register (proxy_binding.py) |
+| `Renewed` | the time of the last renewal |
+| `Join` | marks a join token |
+| `Replaces` | the ID of the proxy's token before it exchanged a new join token; it may replace that one's Dataplane |
+| `Issuers` | the users from whom a generated token descends |
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

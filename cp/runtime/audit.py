@@ -1,4 +1,4 @@
-"""The audit log: one `cp.audit` log line for each use of a credential or key (docs/security/audit.md).
+"""The audit log: one `cp.audit` log line for each use of a credential or key (docs/security/roles.md).
 
 These events are not entries of the Raft log, because reads would then need a quorum, and unauthenticated clients could
 cause writes. They have no file of their own, because journald and Kubernetes already rotate and ship standard error.

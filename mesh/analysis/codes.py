@@ -169,7 +169,7 @@ CODES: dict[str, Code] = {
         "see the runner's log; make the Rego faster and free of conflicts, or raise authConfig.timeout",
     ),
     "opa-denied": Code(
-        "error", "if the calls are legitimate, allow them in the Rego (raftmesh docs security/opa)"
+        "error", "if the calls are legitimate, allow them in the Rego (raftmesh docs security/end-users)"
     ),
     "certificate-rejected": Code(
         "error",

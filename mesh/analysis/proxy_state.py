@@ -272,7 +272,7 @@ def _untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tup
     """Yield the zone and trust domain of the proxies whose certificates another zone rejects.
 
     Nothing is reported during a CA rollout, which writes the MeshTrusts itself. See "Zones" in
-    docs/security/identity.md.
+    docs/concepts/identity.md.
 
     Args:
         own_zone: The control plane's zone, or "" on Global.

@@ -13,8 +13,9 @@ _INTRODUCTION = """\
 # Who may set each field
 
 Every kind and field has a declared effect, and every effect lists the owners that may cause it
-([Confinement](../security/confinement.md)). Administrators and the system namespace may cause all effects, and so may
-a zone within itself. A reference to a Secret also needs the right to read that Secret, which no namespace has."""
+([Confinement](../howto/share-a-cluster.md#confinement)). Administrators and the system namespace may cause all
+effects, and so may a zone within itself. A reference to a Secret also needs the right to read that Secret,
+which no namespace has."""
 _OWNERS = {
     Owner.MESH: "mesh owner",
     Owner.SERVICE: "service owner",

@@ -24,7 +24,7 @@ def expect_kind(plural: str, scope: str, path: str) -> Kind:
         hint = f"; did you mean {close[0]}?" if close else ""
         # Kong Mesh has this kind, and so its Terraform provider offers it.
         if plural == "accessaudits":
-            hint = "; remove the AccessAudit: the audit log is always on, see `raftmesh docs security/audit`"
+            hint = "; remove the AccessAudit: the audit log is always on, see `raftmesh docs security/roles`"
         raise Problem(404, "Not Found", f"unknown path: {path}: unknown kind {plural!r}{hint}")
     if kind.scope == scope:
         return kind

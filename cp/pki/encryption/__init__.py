@@ -1,4 +1,4 @@
-"""Encrypt sensitive records before they reach the Raft log, and rotate the keys (docs/security/encryption.md).
+"""Encrypt sensitive records before they reach the Raft log, and rotate the keys (docs/security/key-rotation.md).
 
     master_keys (file, environment, Vault) ──wrap──> data keys, in the keyring record ──encrypt──> records (envelope)
 

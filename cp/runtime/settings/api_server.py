@@ -269,7 +269,7 @@ class Access(Section, frozen=True):
     Attributes:
         type: The source of rights: `static` for `access.static`, or `rbac` for AccessRoles (docs/reference/rights.md).
         owner_budget_mib: The estimated memory, in MiB, that a namespace, service owner or mesh owner may add to another
-            owner's proxy (docs/security/confinement.md).
+            owner's proxy (docs/howto/share-a-cluster.md).
         ports_per_namespace: The maximum number of service ports that a namespace may have in one mesh. It applies only
             in the strict security profile.
         trusted_domains: The domains in which any user may name the endpoints of an external service without verified

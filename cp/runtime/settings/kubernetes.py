@@ -63,7 +63,7 @@ class Kubernetes(Section, frozen=True):
         zone_proxy_namespaces: The namespaces, in addition to the system namespace, whose Services can make a pod a zone
             proxy; `*` means all.
         trusted_namespaces: The namespaces whose policies may patch their proxies, and route or log their callers'
-            requests anywhere, as in Kuma (docs/security/confinement.md); `*` means all.
+            requests anywhere, as in Kuma (docs/howto/share-a-cluster.md); `*` means all.
         inbound_tags_disabled: Whether inbounds have no tags in meshes that use only MeshServices, as in Kuma 3.0.
         gateway_instances: Whether to create a Deployment and a Service for each MeshGatewayInstance.
         gateways: Whether to implement the Gateway API's GatewayClasses and Gateways. Each Gateway gets a Deployment and

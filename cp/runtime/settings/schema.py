@@ -88,7 +88,7 @@ class Diagnostics(Section, frozen=True):
 
 
 class HistorySettings(Section, frozen=True):
-    """How long the changes by users are kept (docs/security/audit.md). The leader's settings apply.
+    """How long the changes by users are kept (docs/security/roles.md). The leader's settings apply.
 
     Attributes:
         max_age: The age after which a change is deleted.
@@ -163,7 +163,7 @@ class Defaults(Section, frozen=True):
         mesh_services_mode: The `meshServices.mode` with which the mesh `default` is created if `compatibility` is 2.14.
             Kuma's default is `Disabled`.
         skip_hostname_generators: Whether to skip creating the default HostnameGenerators.
-        security_profile: The set of security defaults (docs/security/profile.md). `strict` has safe defaults, and
+        security_profile: The set of security defaults (docs/security/roles.md). `strict` has safe defaults, and
             `compatible` has those of Kuma and of earlier releases. `auto` means `strict`, unless the cluster was
             founded by an earlier release or with `compatible`.
     """
@@ -378,7 +378,7 @@ class CertManager(Section, frozen=True):
 
 
 class AuthoritySettings(Section, frozen=True):
-    """An external CA to which Meshes can refer (docs/security/external-authorities.md).
+    """An external CA to which Meshes can refer (docs/security/ca-rotation.md).
 
     Set exactly one of `vault`, `acmpca`, `certmanager` and `command`.
 
@@ -397,7 +397,7 @@ class AuthoritySettings(Section, frozen=True):
 
 
 class Encryption(Section, frozen=True):
-    """The master keys for encryption at rest (docs/security/encryption.md).
+    """The master keys for encryption at rest (docs/security/key-rotation.md).
 
     Attributes:
         key_file: The file with the master keys, one on each line. Each key is 32 bytes in base64.
@@ -486,7 +486,7 @@ class Config(Section, frozen=True):
         environment: The platform of this control plane. With `kubernetes`, resources also come from a Kubernetes
             cluster (docs/kubernetes/README.md).
         workers: The number of worker processes that serve the API and the proxies.
-        external_authorities: The external CAs that Meshes may use (docs/security/external-authorities.md).
+        external_authorities: The external CAs that Meshes may use (docs/security/ca-rotation.md).
     """
 
     mode: Literal["zone", "global"] = "zone"

@@ -156,7 +156,7 @@ def check_security_profile(replica: Replica) -> Iterator[Diagnostic]:
         text = "this cluster keeps the unsafe defaults of Kuma and earlier releases"
         if config.access.type == "static":
             text += ", so users without a role can change every Mesh and policy"
-        remedy = "read `raftmesh docs security/profile`, then set defaults.securityProfile to strict"
+        remedy = "read `raftmesh docs security/roles#the-security-profile`, then set defaults.securityProfile to strict"
         yield replica_check("profile", "warning", f"{text}; {remedy}")
 
 

@@ -1,4 +1,4 @@
-"""`raftmesh mesh status|skip-proxies|migrate-identity|rotate-ca|trust-zones` (docs/security/identity.md)."""
+"""`raftmesh mesh status|skip-proxies|migrate-identity|rotate-ca|trust-zones` (docs/concepts/identity.md)."""
 
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -20,10 +20,7 @@ FOR_KUMA_USERS = (
     "docs/start/kuma-zones.md",
 )
 # These also have a section for `Mesh.mtls`.
-ALSO_MESH_MTLS = (
-    "docs/security/external-authorities.md",
-    "docs/kubernetes/cert-manager.md",
-)
+ALSO_MESH_MTLS = ("docs/kubernetes/cert-manager.md",)
 
 
 class Rule(NamedTuple):
@@ -51,7 +48,7 @@ RULES = {
         pattern=r"spiffe://(MESH|[a-z0-9-]+)(?![\w.-])",
         example="value: spiffe://default/web",
         remedy="use `raftmesh mesh allow`, or the form spiffe://default.east.mesh.local/service/web",
-        exceptions=(*ALSO_MESH_MTLS, "docs/security/identity.md"),
+        exceptions=(*ALSO_MESH_MTLS, "docs/security/ca-rotation.md"),
     ),
     "tags": Rule(
         pattern=r"kind: Mesh(Service)?Subset|://[\w-]+\.mesh(?![\w.])",

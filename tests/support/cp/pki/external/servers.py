@@ -26,8 +26,8 @@ needs_vault = pytest.mark.skipif(
     not VAULT, reason="run `make test-vault`, or set VAULT_BINARY to the path of vault or bao"
 )
 ROOT_TOKEN = "root-token-of-a-test"
-GUIDE = ROOT / "docs/security/external-authorities.md"
-# As in docs/security/encryption.md.
+GUIDE = ROOT / "docs/security/ca-rotation.md"
+# As in docs/security/key-rotation.md.
 TRANSIT_POLICY = "".join(
     f'path "transit/{action}/raftmesh" {{ capabilities = ["update"] }}\n' for action in ("encrypt", "decrypt")
 )
@@ -146,7 +146,7 @@ def emulated_pca() -> Iterator[str]:
 
 
 class Script:
-    """The script of docs/security/external-authorities.md, which signs with openssl. It fails while `broken` exists."""
+    """The script of docs/security/ca-rotation.md, which signs with openssl. It fails while `broken` exists."""
 
     def __init__(self, directory: Path) -> None:
         self.directory, self.broken = directory, directory / "broken"

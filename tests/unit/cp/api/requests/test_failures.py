@@ -31,4 +31,4 @@ def test_a_request_for_an_access_audit_points_to_the_audit_log() -> None:
     with pytest.raises(Problem) as raised:
         expect_kind("accessaudits", "global", "/accessaudits/all")
     assert raised.value.status == 404
-    assert "raftmesh docs security/audit" in raised.value.detail
+    assert "raftmesh docs security/roles" in raised.value.detail
