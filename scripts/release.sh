@@ -53,6 +53,7 @@ schemas=tests/fixtures/stored-schemas
 git mv "$schemas"/[0-9]*.txt "$schemas/$version.txt"
 "$venv/bin/python" -m tests.support.stored_schemas >"$schemas/$version.txt"
 sed -i '2,$d' "$schemas/changes.txt"
+sed -i '/^#/!d' tests/release-fixes.txt
 git commit --quiet --all --message "Record the commit of $version"
 echo "raftmesh $version is committed and tagged; publish the files in dist/:"
 ls dist

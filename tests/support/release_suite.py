@@ -7,6 +7,7 @@ from pathlib import Path
 import yaml
 
 SUITE = "tests/release-suite.yaml"
+FIXES = "tests/release-fixes.txt"
 # Any other path counts as product code, so that a new folder cannot be forgotten.
 _NOT_PRODUCT = ("tests", "chaos", "bench", "docs", "changelog.d", ".ci", ".github", "*.md")
 
@@ -23,10 +24,11 @@ def prefixes_by_subject(root: Path) -> dict[str, list[str]]:
 def candidate_commits(root: Path) -> list[str]:
     """Return the commits whose results count for HEAD, newest first.
 
-    Their product code is that of HEAD, except for later fixes whose hashes the release notes list.
+    Their product code is that of HEAD, except for later fixes whose hashes FIXES lists.
     """
-    notes = " ".join(path.read_text() for path in root.glob("changelog.d/*.testing.md"))
-    listed_fixes = tuple(re.findall(r"\b[0-9a-f]{8,40}\b", notes))
+    fixes = root / FIXES
+    text = fixes.read_text() if fixes.exists() else ""
+    listed_fixes = tuple(re.findall(r"(?m)^[0-9a-f]{8,40}\b", text))
     product_changes = set(_history(root, ".", *(f":!{path}" for path in _NOT_PRODUCT)))
     commits = []
     for commit in _history(root):

@@ -13,7 +13,7 @@ from chaos.waiting import eventually
 from tests.support.packet_filters import needs_redirection
 from tests.support.paths import ROOT
 from tests.support.plugins import ledger
-from tests.support.release_suite import SUITE
+from tests.support.release_suite import FIXES, SUITE
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -154,7 +154,7 @@ def commit_file(directory: Path, path: str, text: str) -> str:
     )
 
 
-def test_a_product_change_makes_release_tests_due_unless_the_release_notes_list_it(tmp_path: Path) -> None:
+def test_a_product_change_makes_release_tests_due_unless_it_is_a_listed_fix(tmp_path: Path) -> None:
     repository(tmp_path, test_a="def test_it(): pass", test_b=LONG)
     commit_file(tmp_path, SUITE, "Durable: [test_a.py]")
     run(tmp_path, "--ledger")
@@ -166,7 +166,7 @@ def test_a_product_change_makes_release_tests_due_unless_the_release_notes_list_
     assert check.returncode == 1
     assert "test_a.py::test_it" in check.stdout and "test_b.py::test_it" not in check.stdout
 
-    commit_file(tmp_path, "changelog.d/+fixes.testing.md", f"- The suite ran before {fix[:8]}.")
+    commit_file(tmp_path, FIXES, f"{fix[:8]} Mend the failed test")
     assert run(tmp_path, "--ledger-check").returncode == 0
 
 
