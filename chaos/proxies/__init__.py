@@ -6,4 +6,7 @@
 The workers are the real ones, from the bytes on their port for proxies to the Store interface. Simulated are processes
 and clocks (processes.py), consensus (cluster.py), connections (network.py), and Envoy with its runner (proxy.py).
 Each seed has a workload, a credential and features (cases.py), which deployment/ builds.
+
+Consensus is a model, because chaos/sim covers Raft, and workers there would slow down its search for faults of the
+log.
 """

@@ -3,6 +3,10 @@
 A watch is continued from its last `resourceVersion`, which bookmarks keep recent, only if it has ended by its own
 timeout. After anything else the scope is listed again: the API server may have been restored in between, and it
 responds to a watch from a version that it has not reached with silence.
+
+Nothing may be deleted because it could not be seen, so the caller must know when a list is complete, and why a watch
+has failed. The `watch` of lightkube and of kubernetes-asyncio tell neither, and decode every field of every pod. kopf
+has such a loop, but only as part of its own controller framework.
 """
 
 import asyncio

@@ -2,6 +2,8 @@
 
 A Go duration is what `time.ParseDuration` accepts, which Kuma uses: an optional sign, then numbers with
 units, or "0". Its maximum is 64 bits of nanoseconds, about 292 years.
+
+Resources must accept exactly these values, with their nanoseconds, which a library's `timedelta` cannot hold.
 """
 
 import re

@@ -11,6 +11,8 @@ Counts may be fractions, because a window can contain a part of a report.
 Fisher's test needs whole counts, and the score test takes one failure among few calls for proof. A sequential test
 needs state, which a sliding window or a new leader lacks. The Mann-Whitney test hardly notices a slow tail. The G-test
 assumes independent calls, but real failures come in bursts: only the margins keep a short one from being worse.
+
+SciPy would add over 100 MB for these closed formulas, and lacks the margins.
 """
 
 import math

@@ -121,7 +121,7 @@ def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> No
     commands=LazyCommands(COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     epilog="\b\nFlags and examples of a command: raftmesh COMMAND --help\n"
-    "Step by step: raftmesh docs howto. Man pages: raftmesh install man",
+    "The manual: raftmesh docs. Man pages: raftmesh install man",
 )
 @click.option(
     "--version", is_flag=True, expose_value=False, callback=_print_version, help="print the version"

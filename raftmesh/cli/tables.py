@@ -1,4 +1,7 @@
-"""Tables and ages as kumactl prints them: columns three spaces apart, ages in one unit."""
+"""Tables and ages as kumactl prints them: columns three spaces apart, ages in one unit.
+
+Scripts parse that layout, so no library draws the tables.
+"""
 
 import textwrap
 from collections.abc import Iterable, Sequence

@@ -11,7 +11,7 @@ _INTRODUCTION = """\
 # Combinations of features
 
 Each pair of these values that no row below excludes is
-[tested with real Envoys and requests](../development/pairwise-tests.md)."""
+[tested with real Envoys and requests](../development/faults.md#pairwise-tests)."""
 _UNSUPPORTED = """\
 ## Not supported
 

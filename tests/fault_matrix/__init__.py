@@ -1,1 +1,1 @@
-"""Crosses outages with workload kinds, credentials, and active features (docs/development/fault-matrix.md)."""
+"""Crosses outages with workload kinds, credentials, and active features (docs/development/faults.md)."""

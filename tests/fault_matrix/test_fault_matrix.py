@@ -1,4 +1,4 @@
-"""The main faults, for each kind of workload, credential and feature (docs/development/fault-matrix.md)."""
+"""The main faults, for each kind of workload, credential and feature (docs/development/faults.md#the-fault-matrix)."""
 
 import contextlib
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The pods of the fault matrix (docs/development/fault-matrix.md): each possible fault, with all policies active."""
+"""The pods of the fault matrix (docs/development/faults.md): each possible fault, with all policies active."""
 
 import asyncio
 import contextlib

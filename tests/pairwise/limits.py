@@ -1,4 +1,31 @@
-"""All rules of the matrix: here those that hold for every kind of policy, and in behaviours/rules.py the others."""
+"""All rules of the matrix: here those that hold for every kind of policy, and in behaviours/rules.py the others.
+
+A combination that works in Kuma should not be excluded. The doubtful rules were compared with the configuration that
+Kuma 2.14.3 sends to a proxy, or with its source where an asterisk says so. At a builtin gateway:
+
+- Load balancing for one service, as a producer writes it, applies in Kuma; hash policies only for a service by tag.
+  Here both apply to HTTP routes, for every destination.
+- Of the timeouts and retries for one service, Kuma applies only the timeouts of connections. Here those of requests
+  are excluded, with a warning.
+- Kuma adds the rules of a mesh-wide route for one service to the gateway's listeners. We exclude that on purpose,
+  because a producer could publish a service.
+- Kuma accepts a route to another mesh, but its cluster has no endpoints, and expects the identity and CA of the
+  gateway's own mesh. Here it is excluded, with a warning.
+- Kuma accepts a TCP listener with `crossMesh`, but does not terminate the callers' mTLS*. We reject it.
+- gRPC retries, a TCP route on an HTTP listener, `idleTimeout` in `to` for a TCP listener, and MeshPassthrough have no
+  effect in Kuma, and are excluded.
+
+Elsewhere:
+
+- `rules` for an external service apply at an egress that is a Dataplane, as in Kuma*.
+- Both reject load balancing that names an external service, a section of an external service or of a policy for a
+  whole proxy, rate limits for one destination, and routes, faults or rate limits in `to` that select a gateway as a
+  Dataplane.
+- At a sidecar, faults and rate limits in `to`, an HTTP route for a TCP port, labels for a service by tag, and gRPC
+  retries for another mesh have no effect in Kuma, and are excluded.
+- Kuma stores a producer's MeshAccessLog in other zones*. Our Global withholds it, because one zone must not receive
+  the request logs of another.
+"""
 
 from chaos.harness.mesh import STRICT_MTLS
 from raftmesh_base.json_types import Json

@@ -1,4 +1,4 @@
-"""Each valid pair of values works, with real replicas, Envoys and requests (docs/development/pairwise-tests.md)."""
+"""Each valid pair of values works, with real replicas, Envoys and requests (docs/development/faults.md)."""
 
 import asyncio
 from collections import defaultdict

@@ -7,6 +7,8 @@ If the command were the client, each user would need that secret, and a stolen I
 logout. The API does not accept the provider's tokens, because they cannot be revoked here, and each request would
 depend on the provider. There is no refresh token: on a user's disk, it would be the lasting secret that logins are
 meant to replace.
+
+The flow uses no library: it is two form requests, which must be cancellable, and limited in time and size.
 """
 
 import base64

@@ -2,6 +2,8 @@
 
 Files with credentials are read when they are used, so an agent can replace them. Redirects are not followed: the token
 is only sent to the address in the settings.
+
+Each call must be cancellable, and limited in total time and size. The blocking calls of the library hvac are not.
 """
 
 import asyncio

@@ -1,6 +1,9 @@
 /**
  * Describes elements as values, and changes the document to match them. Elements that stay are kept, and with them
  * focus, selection and scroll position. Strings only ever become text nodes and attributes, never HTML.
+ *
+ * The UI is served from the wheel, without a CDN or a build step. Preact and Lit are published for npm, and no lock
+ * file would update a vendored copy.
  */
 import { redraw } from "./redraw.js";
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.support.howto.pages import (
-    PAGES,
     PRACTICE_CLUSTER,
     Step,
     Terminal,
@@ -172,11 +171,9 @@ def test_a_proxy_outlives_the_only_replica_that_it_was_given(tmp_path: Path, cac
         shell.follow(both_respond)
 
 
-def test_every_howto_page_is_linked_from_the_index_and_shows_command_output() -> None:
-    index = (PAGES / "README.md").read_text()
+def test_every_howto_page_shows_command_output() -> None:
     assert len(ORDER) == 16
     for page in ORDER:
-        assert f"]({os.path.relpath(page, 'howto')})" in index
         assert any(step.shown for step in example(page)), page
 
 
