@@ -9,6 +9,8 @@ A disconnected container resets no connection, so requests and links hang before
 until its effect is observed, and requests must be served during it: that none has failed yet proves nothing.
 
 Exit status: 0 if everything was as documented, 1 if not, 2 if there is nothing to test.
+
+The fault `zones-apart` needs the MeshHealthCheck of compose/zones.yml, with which requests end in 503.
 """
 
 import argparse
