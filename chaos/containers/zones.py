@@ -3,7 +3,7 @@
     docker compose -f compose/zones.yml --profile faults run --rm faults [--fault NAME ...] [--seconds S]
 
 During each fault a policy is written on Global, or, if that is away, right after. It must reach both zones once the
-fault is over. docs/operations/zones.md has the table of what must go on.
+fault is over. docs/howto/zone-failover.md has the table of what must go on.
 
 A disconnected container resets no connection, so requests and links hang before they fail. A fault therefore lasts
 until its effect is observed, and requests must be served during it: that none has failed yet proves nothing.

@@ -137,7 +137,7 @@ def _choose_member(members: Mapping[str, HostState]) -> Join | Wait:
     for address, state in members.items():
         if state.has_quorum:
             return Join(address)
-    remedy = "start its other voters, or see `raftmesh docs operations/recovery`"
+    remedy = "start its other voters, or see `raftmesh docs operations/backup#a-lost-quorum`"
     return Wait(f"the cluster at {', '.join(sorted(members))} has no quorum; {remedy}")
 
 

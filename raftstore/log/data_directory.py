@@ -138,7 +138,7 @@ class DataDir:
         if mark.exists():
             raise WrongDataDir(
                 f"an earlier start with {self.path} was refused: {mark.read_text(errors='replace')}. "
-                "If the other host is permanently lost, see `raftmesh docs operations/recovery`"
+                "If the other host is permanently lost, see `raftmesh docs operations/backup#a-lost-quorum`"
             )
 
     def require(self, version: int) -> None:

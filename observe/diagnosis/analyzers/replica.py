@@ -54,12 +54,12 @@ def check_quorum(replica: Replica) -> Iterator[Diagnostic]:
             text = (
                 f"{member.id} runs at {kept}, and a copy of it at {refused} was refused within the last hour"
             )
-            remedy = f"check that {kept} is the host to keep, and see `raftmesh docs operations/recovery`"
+            remedy = f"check that {kept} is the host to keep, and see `raftmesh docs operations/membership`"
             yield replica_check("replicas", "warning", f"{text}; {remedy}")
     if not status.has_quorum:
         remedy = (
             "writes are unavailable; start more voters, or name one with `cp run --peer` if all have new addresses; "
-            "see `raftmesh docs operations/recovery`"
+            "see `raftmesh docs operations/backup#a-lost-quorum`"
         )
         yield replica_check("replicas", "error", f"there is no quorum: {remedy}")
     elif not lost:

@@ -314,7 +314,7 @@ def recover_cluster(
         warning = (
             f"{report.node_id} has everything up to entry {index} of term {term}. Any later writes are lost. "
             "The other replicas must never start again with their old data: they would form a second cluster. "
-            "If several replicas survived, first read `raftmesh docs operations/recovery#a-lost-quorum`"
+            "If several replicas survived, first read `raftmesh docs operations/backup#a-lost-quorum`"
         )
         if not unsafe_new_cluster:
             raise CommandError(f"{warning}; to continue, add --unsafe-new-cluster")

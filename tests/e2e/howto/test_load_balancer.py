@@ -1,4 +1,4 @@
-"""docs/howto/load-balancer.md works as it is written, and each of its configurations avoids a stale replica."""
+"""The load balancers of docs/howto/any-replica.md work as they are written, and each avoids a stale replica."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import pytest
 
 from chaos.commands import missing
 from tests.support.howto.federation import run
-from tests.support.howto.pages import PRACTICE_CLUSTER, example, terminal
+from tests.support.howto.pages import PAGES, PRACTICE_CLUSTER, example, steps, terminal
 
 pytestmark = [
     pytest.mark.process,
@@ -19,7 +19,8 @@ done | sort -u"""
 
 
 def test_documented_load_balancer_setup_routes_around_a_stale_replica(tmp_path: Path) -> None:
-    *guide, clean_up = example("howto/load-balancer.md")
+    _, section = (PAGES / "any-replica.md").read_text().split("## Behind a load balancer")
+    *guide, clean_up = steps(section)
     with terminal(tmp_path) as shell:
         for step in (*example(PRACTICE_CLUSTER), *guide):
             shell.follow(step)

@@ -20,8 +20,7 @@ from tests.support.howto.federation import (
     terminals,
     token_from,
 )
-from tests.support.howto.pages import FENCED, Terminal
-from tests.support.paths import ROOT
+from tests.support.howto.pages import Terminal, block_in
 
 pytestmark = [
     pytest.mark.isolated(root=True, timeout_s=1700),
@@ -131,8 +130,7 @@ def federate(hosts: Hosts) -> None:
 
 def start_traffic(hosts: Hosts) -> None:
     """Start the callers, and allow the one in east as `doctor` advises before the first request."""
-    service = dict(FENCED.findall((ROOT / "docs/concepts/zones.md").read_text()))["yaml"]
-    run(hosts["global"], f"raftmesh apply -f - <<'EOF'\n{service}EOF")
+    run(hosts["global"], block_in("howto/zone-failover.md", "raftmesh apply"))
     probe = "raftmesh dp run probe --concurrency 2 --outbound 10002=backend@west:8080"
     start(hosts["west"], "probe", probe)
     start(hosts["east"], "probe", f"{probe} --outbound 10003=MeshMultiZoneService/backend:8080")

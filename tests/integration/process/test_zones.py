@@ -1,4 +1,4 @@
-"""What docs/operations/zones.md promises when Global, a zone's control plane, or the network between clusters fails.
+"""What docs/howto/zone-failover.md promises when Global, a zone's control plane, or the network between clusters fails.
 
 A service of zone-1 calls one of zone-2 all the time, through that zone's ingress.
 """
