@@ -29,8 +29,7 @@ start_daemon
 sed -i "s/^version = .*/version = \"$version\"/" pyproject.toml
 sed -i "s/^RELEASE = .*/RELEASE = \"$version\"/" raftstore/build.py
 sed -i "s/^version: .*/version: $version/; s/^appVersion: .*/appVersion: \"$version\"/" deploy/raftmesh/Chart.yaml
-sed -i "s|/raftmesh:$current|/raftmesh:$version|" docs/kubernetes/operations.md
-sed -i "s|name: raftmesh, version: $current|name: raftmesh, version: $version|" docs/kubernetes/chart.md
+sed -i "s|name: raftmesh, version: $current|name: raftmesh, version: $version|" docs/kubernetes/operations.md
 sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/start/installation.md
 sed -i "s/(version ${current%.*})/(version ${version%.*})/" README.md
 "$tools/bin/towncrier" build --yes --version "$version"

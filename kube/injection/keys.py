@@ -258,7 +258,7 @@ CONFIG_MAP: Final = _key(
 )
 REDIRECTION: Final = _key(
     "raftmesh.io/redirection",
-    "`InitContainer` or [`NodeAgent`](../kubernetes/node-agent.md): who installs the rules; as the settings say",
+    "`InitContainer` or [`NodeAgent`](../howto/pod-security.md): who installs the rules; as the settings say",
     _one_of("InitContainer", "NodeAgent"),
 )
 IP_FAMILY: Final = _key(

@@ -1,4 +1,4 @@
-"""`raftmesh node-agent`: the redirection of pods that have no privileges (docs/kubernetes/node-agent.md)."""
+"""`raftmesh node-agent`: the redirection of pods that have no privileges (docs/howto/pod-security.md)."""
 
 import logging
 from collections.abc import Sequence

@@ -30,8 +30,7 @@ _HEAD = """\
 
 They are given with `--set` or `--values`, to `helm` or to `raftmesh install control-plane`. An unknown value is an
 error, and null empties a map or a list. Names are those of Kuma's chart where they mean the same.
-[Operating on Kubernetes](../kubernetes/operations.md) and [the chart in a platform](../kubernetes/chart.md)
-explain their use."""
+[Operating on Kubernetes](../kubernetes/operations.md) explains their use."""
 
 
 def files(command: str) -> dict[Path, str]:

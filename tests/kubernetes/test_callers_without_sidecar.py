@@ -209,8 +209,8 @@ async def test_the_guide_for_traefik_and_a_rolling_update_behind_it(zone: Kubern
     await outside.start()
     zone.namespaces += ["edge", "store"]
     with Machines(zone, tmp_path, TRAEFIK=image) as machines:
-        machines.follow("kubernetes.md", "The three replicas have formed", "Turn on [mutual TLS]")
-        machines.follow("ingress-controller.md", end="## Apply routes")
+        machines.follow("kubernetes.md", "The three replicas have formed", "The mesh `default` has")
+        machines.follow("../kubernetes/gateways.md", end="### Apply routes")
         async with without_failures(await outside.ready("client"), f"http://{zone.address}:30080/") as load:
             former = await zone.pod("store", "app=web")
             await zone.kubectl("rollout", "restart", "deployment/web", "--namespace=store")
@@ -218,4 +218,4 @@ async def test_the_guide_for_traefik_and_a_rolling_update_behind_it(zone: Kubern
                 "wait", "--for=delete", f"pod/{former.name}", "--namespace=store", "--timeout=3m"
             )
             await load.until_served("v1")
-        machines.follow("ingress-controller.md", first="## Apply routes")
+        machines.follow("../kubernetes/gateways.md", first="### Apply routes")

@@ -1,4 +1,4 @@
-"""cert-manager issues the control plane's certificate, and is a mesh's CA (docs/kubernetes/cert-manager.md)."""
+"""cert-manager issues the control plane's certificate, and is a mesh's CA (docs/kubernetes/operations.md)."""
 
 import asyncio
 import base64

@@ -1,4 +1,4 @@
-"""The chart with a real API server and cluster: a parent chart, upgrades, and roles (docs/kubernetes/chart.md)."""
+"""The chart with a real API server and cluster: a parent chart, upgrades, and roles (docs/kubernetes/operations.md)."""
 
 import contextlib
 import json

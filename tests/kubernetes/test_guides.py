@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.demo_shop import shopping
-from tests.support.kubernetes.guides import Machines
+from tests.support.kubernetes.guides import GUIDE, REMOVAL, Machines
 from tests.support.packet_filters import needs_redirection
 
 FIRST_USE = "## Find the failing method"
@@ -18,8 +18,7 @@ FIRST_USE = "## Find the failing method"
 @pytest.mark.long
 async def test_the_guides_work_as_they_are_written(zone: Kubernetes, tmp_path: Path) -> None:
     with Machines(zone, tmp_path) as machines:
-        await asyncio.to_thread(machines.follow, "kubernetes.md", end=FIRST_USE)
+        await asyncio.to_thread(machines.follow, GUIDE, end=FIRST_USE)
         async with shopping(zone, "shop"):
-            await asyncio.to_thread(machines.follow, "kubernetes.md", FIRST_USE)
-            await asyncio.to_thread(machines.follow, "kubernetes-zones.md")
-        await asyncio.to_thread(machines.follow, "kubernetes-uninstall.md")
+            await asyncio.to_thread(machines.follow, GUIDE, FIRST_USE, REMOVAL)
+        await asyncio.to_thread(machines.follow, GUIDE, REMOVAL)

@@ -1,4 +1,4 @@
-"""Pods under Pod Security `restricted`, whose traffic the node agent redirects (docs/kubernetes/node-agent.md)."""
+"""Pods under Pod Security `restricted`, whose traffic the node agent redirects (docs/howto/pod-security.md)."""
 
 import asyncio
 import json

@@ -1,16 +1,14 @@
 """Requests between real pods with strict mTLS, where a Service is headless or the caller is a builtin gateway."""
 
-import re
-
 import pytest
 import yaml
 
 from raftmesh_base.json_types import Json
+from tests.support.howto.pages import yaml_in
 from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.load import until_reached
 from tests.support.kubernetes.workloads import INJECTED, KUMA_API, application, mesh_without_retries
-from tests.support.paths import ROOT
 
 MESH, PORT = "stateful", images.APP_PORT
 
@@ -26,7 +24,7 @@ def stateful_set(namespace: str) -> list[Json]:
 
 def gateway(namespace: str) -> list[Json]:
     """The pod of the documentation, and a route from it to the Service `any`."""
-    (text,) = re.findall("```yaml\n(.*?)```", (ROOT / "docs/kubernetes/pods.md").read_text(), re.DOTALL)
+    text = yaml_in("kubernetes/gateways.md", "kind: Pod")
     pod = yaml.safe_load(text.replace("shop", namespace).replace("default", MESH))
     pod["spec"]["containers"][0]["image"] = images.RAFTMESH
     listeners = {

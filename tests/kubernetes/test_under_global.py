@@ -10,7 +10,7 @@ from chaos.trials import merged
 from tests.support.howto.pages import Step
 from tests.support.kubernetes import chart, kuma
 from tests.support.kubernetes.cluster import Kubernetes
-from tests.support.kubernetes.guides import Machines
+from tests.support.kubernetes.guides import GUIDE, REMOVAL, SECOND_ZONE, Machines
 from tests.support.kubernetes.workloads import mesh_without_retries
 
 pytestmark = pytest.mark.long
@@ -103,7 +103,7 @@ CLIENT = "nohup raftmesh dp run client --outbound 10003=reviews:8080 > client-pr
 def _start_west(machines: Machines) -> None:
     machines["west"].follow(Step(WEST, None))
     machines["west"].follow(Step("raftmesh get meshes | grep -c default", "1"))
-    machines.follow("kubernetes-zones.md", "Then start a zone ingress", "## Call across zones")
+    machines.follow(GUIDE, "Then start a zone ingress", "### Call across zones")
 
 
 def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path, token: str = "") -> None:
@@ -117,11 +117,11 @@ def _follow_the_guides(cluster: Kubernetes, machines: Machines, directory: Path,
     ingress = {"enabled": True, "replicas": 1, "service": {"type": "NodePort"}}
     values = merged(chart.values_of_the_guide(cluster), {"controlPlane": link, "ingress": ingress})
     asyncio.run(chart.install(cluster, values))
-    machines.follow("kubernetes.md", "The three replicas have formed", FIRST_USE, without="raftmesh mesh ")
+    machines.follow(GUIDE, "The three replicas have formed", FIRST_USE, without="raftmesh mesh ")
     machines["workstation"].follow(Step(PROTOCOLS, None))
-    machines.follow("kubernetes.md", FIRST_USE, without="raftmesh mesh ")
+    machines.follow(GUIDE, FIRST_USE, SECOND_ZONE, without="raftmesh mesh ")
     _start_west(machines)
-    machines.follow("kubernetes-zones.md", "At the workstation:")
+    machines.follow(GUIDE, "At the workstation:", REMOVAL)
 
 
 @pytest.mark.skipif(bool(kuma.missing()), reason=kuma.missing())

@@ -50,7 +50,7 @@ class AdmissionServer(Section, frozen=True):
 
 
 class Kubernetes(Section, frozen=True):
-    """Settings that take effect with `environment: kubernetes` (docs/kubernetes/README.md).
+    """Settings that take effect with `environment: kubernetes` (docs/howto/kubernetes.md).
 
     Attributes:
         kubeconfig: The kubeconfig file with the API server's address and the credentials. If empty, the pod's service

@@ -372,7 +372,7 @@ class IssuerRef(Section, frozen=True):
 
 
 class CertManager(Section, frozen=True):
-    """A CA that is a cert-manager issuer (docs/kubernetes/cert-manager.md)."""
+    """A CA that is a cert-manager issuer (docs/kubernetes/operations.md)."""
 
     issuer_ref: IssuerRef = IssuerRef()
 
@@ -484,7 +484,7 @@ class Config(Section, frozen=True):
         mode: The role of this control plane. A `zone` serves proxies, and `global` shares meshes and policies with the
             zones.
         environment: The platform of this control plane. With `kubernetes`, resources also come from a Kubernetes
-            cluster (docs/kubernetes/README.md).
+            cluster (docs/howto/kubernetes.md).
         workers: The number of worker processes that serve the API and the proxies.
         external_authorities: The external CAs that Meshes may use (docs/security/ca-rotation.md).
     """

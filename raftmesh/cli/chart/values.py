@@ -172,7 +172,7 @@ class IssuerRef(Section, frozen=True):
 
 
 class CertManager(Section, frozen=True):
-    """The settings with which [cert-manager](../kubernetes/cert-manager.md) issues and renews the server certificate.
+    """The settings with which [cert-manager](../kubernetes/operations.md#cert-manager) issues the server certificate.
 
     Attributes:
         enabled: Whether the chart creates a Certificate.
@@ -420,7 +420,7 @@ class Egress(Ingress, frozen=True):
 
 
 class NodeAgent(Section, frozen=True):
-    """The [node agent](../kubernetes/node-agent.md), which redirects the pods' traffic, so that they need no
+    """The [node agent](../howto/pod-security.md), which redirects the pods' traffic, so that they need no
     privileges.
 
     Attributes:
@@ -494,7 +494,7 @@ class PrometheusRule(Section, frozen=True):
 
 
 class Monitoring(Section, frozen=True):
-    """The [integration with Prometheus](../kubernetes/chart.md#prometheus).
+    """The [integration with Prometheus](../kubernetes/operations.md#prometheus).
 
     Attributes:
         scrape_annotations: Whether the replicas' pods get the annotations `prometheus.io/*`.
@@ -513,7 +513,7 @@ class Monitoring(Section, frozen=True):
 
 
 class NetworkPolicy(Section, frozen=True):
-    """A [NetworkPolicy](../kubernetes/chart.md#a-networkpolicy) that restricts connections to the replicas.
+    """A [NetworkPolicy](../kubernetes/operations.md#a-networkpolicy) that restricts connections to the replicas.
 
     Each list contains peers, in the form of an ingress rule's `from`.
 
@@ -535,7 +535,7 @@ class NetworkPolicy(Section, frozen=True):
 
 
 class TeamRoles(Section, frozen=True):
-    """The ClusterRoles that give [teams](../kubernetes/chart.md#roles-for-teams) access to the mesh's resources.
+    """The ClusterRoles that give [teams](../kubernetes/operations.md#roles-for-teams) access to the mesh's resources.
 
     Attributes:
         aggregate_to_view: Whether the Kubernetes roles `view`, `edit` and `admin` may read the mesh's resources.

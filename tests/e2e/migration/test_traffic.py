@@ -29,7 +29,7 @@ pytestmark = pytest.mark.process
 
 RECORDED = json.loads(RECORDING.read_text())
 PAUSE_S = 0.5
-# Requests that are refused before and after, but with another status (docs/kuma/migration.md).
+# Requests that are refused before and after, but with another status (docs/howto/migrate-from-kuma.md).
 AFTER = RECORDED["observations"] | {
     "TrafficPermission: the most specific and newest one decides alone": "403",
     "MeshGatewayRoute: a host name without a matching rule": "500",

@@ -20,7 +20,7 @@ FOR_KUMA_USERS = (
     "docs/start/kuma-zones.md",
 )
 # These also have a section for `Mesh.mtls`.
-ALSO_MESH_MTLS = ("docs/kubernetes/cert-manager.md",)
+ALSO_MESH_MTLS = ("docs/kubernetes/operations.md",)
 
 
 class Rule(NamedTuple):

@@ -28,9 +28,14 @@ from tests.support.kubernetes import chart, images
 from tests.support.kubernetes.cluster import SCRIPT, Kubernetes, unavailable
 from tests.support.paths import ROOT
 
-DEMO = ("kubernetes.md", "kubernetes-zones.md")
+GUIDE = "kubernetes.md"
+# The headings at which the last two parts of that guide begin.
+SECOND_ZONE = "## Connect a second zone"
+REMOVAL = "## Remove the mesh"
+# The pages that the demo follows, each with the text at which it stops.
+DEMO = {GUIDE: REMOVAL}
 # The node agent is the only part that runs the image's iptables on the node.
-RELEASE = (*DEMO, "pod-security.md")
+RELEASE = DEMO | {"pod-security.md": ""}
 ADDRESSES = {
     name: f"198.51.100.{number}" for number, name in enumerate(("workstation", "vm", "global", "west"), 1)
 }
@@ -143,9 +148,9 @@ def _demo(cluster: Kubernetes, release: Path | None, *, keep: bool) -> None:
         asyncio.run(images.build(cluster))
     (cluster.directory / "work").mkdir()
     with Machines(cluster, cluster.directory / "work", CLONE=str(clone)) as machines:
-        for page in RELEASE if release else DEMO:
+        for page, end in (RELEASE if release else DEMO).items():
             print(f"\n=== docs/howto/{page} ===")
-            machines.follow(page)
+            machines.follow(page, end=end)
         print("\nEvery step did what the guides say.")
         if keep:
             print(
