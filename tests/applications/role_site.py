@@ -1,4 +1,4 @@
-"""The hosts and the clients of docs/howto/primary-and-replicas.md under a real systemd. A benchmark uses them, too."""
+"""The hosts and the clients of docs/howto/databases.md under a real systemd. A benchmark uses them, too."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ from tests.applications.running_site import Site, boot_site, join_service, log
 from tests.applications.servers import PROGRAMS
 from tests.support.howto.pages import PAGES, Step, matches, steps
 
-GUIDE = PAGES / "primary-and-replicas.md"
+GUIDE = PAGES / "databases.md"
 MEMBERS = ("db1", "db2", "db3")
 IN_A_ROW = 5
 _ON_MEMBERS = "# on each member\n"
