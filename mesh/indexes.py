@@ -54,6 +54,12 @@ class Index:
     kinds: frozenset[str] | None
     rule: Rule
 
+    def covers(self, kind: str, parts: Parts = ()) -> bool:
+        """Return whether the index may list resources of a kind: at all, or under these parts."""
+        if parts and self.parts[0] == "kind" and parts[0] != kind:
+            return False
+        return self.kinds is None or kind in self.kinds
+
 
 def _by_tag(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     for tags in dataplane.spec.tag_sets:
@@ -319,11 +325,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
 
 @cache
 def _rules(kind: str) -> tuple[tuple[Parts, Rule], ...]:
-    return tuple(
-        ((index.name,), index.rule)
-        for index in INDEXES.values()
-        if index.kinds is None or kind in index.kinds
-    )
+    return tuple(((index.name,), index.rule) for index in INDEXES.values() if index.covers(kind))
 
 
 def entries(resource: Resource) -> frozenset[tuple[str, ...]]:

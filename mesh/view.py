@@ -15,6 +15,7 @@ and the changes since, and patches that tuple at the next read.
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 from mesh.indexes import INDEXES, entries
@@ -27,11 +28,16 @@ Change = tuple[ResourceKey, Resource | None]
 type IndexKey = tuple[Any, ...]
 # For each index key, whether each key is added to it (True) or removed (None).
 type _IndexChanges = defaultdict[IndexKey, dict[ResourceKey, bool | None]]
+# For each kind and mesh, the new resource or None for each sort key.
+type _ListChanges = defaultdict[tuple[str, str | None], dict[Any, Resource | None]]
+# For each changed key, its old and its new resource.
+type _Versions = dict[ResourceKey, tuple[Resource | None, Resource | None]]
 KIND: Final = "kind"
 # If a larger share of the members changed, sorting is cheaper than patching.
 _PATCH_SHARE = 8
 # An index entry with at most this many keys is a sorted tuple: most have one, and a bucket is five times as large.
 _FEW = 16
+_first = itemgetter(0)
 
 
 class Changes(NamedTuple):
@@ -92,13 +98,7 @@ class _Bucket:
         Args:
             changed: The new member for each sort key, or None to remove it.
         """
-        with self.members.mutate() as draft:
-            for key, member in changed.items():
-                if member is None:
-                    del draft[key]
-                else:
-                    draft[key] = member
-            members = draft.finish()
+        members = self.members.with_changes(changed)
         base, pending = self._cache
         pending = (*pending, *changed)
         if base is None or len(pending) * _PATCH_SHARE > len(base):
@@ -109,7 +109,7 @@ class _Bucket:
         """(sort key, member) pairs in order of the sort keys."""
         base, pending = self._cache
         if base is None:
-            base = tuple(sorted(self.members.items(), key=_first))
+            base = tuple(sorted(self.members.pairs(), key=_first))
         elif pending:
             base = self._patched(base, pending)
         else:
@@ -134,10 +134,6 @@ class _Bucket:
             else:
                 draft.insert(at, (key, member))
         return tuple(draft)
-
-
-def _first(pair: Any) -> Any:
-    return pair[0]
 
 
 class _Resources(Sequence[Resource]):
@@ -244,10 +240,10 @@ class View:
         """Return whether any resource is listed under a secondary index key."""
         return (INDEXES[index].name, *parts) in self._entries
 
-    def listed(self, index: str) -> Sequence[tuple[str, ...]]:
-        """Return the sorted keys of a secondary index. It takes time in proportion to the size of all indexes."""
-        name = INDEXES[index].name
-        return sorted([key[1:] for key in self._entries if key[0] == name])
+    def listed(self, *indexes: str) -> Sequence[IndexKey]:
+        """Return the sorted keys of some secondary indexes. It takes time in proportion to the size of all indexes."""
+        names = {INDEXES[index].name for index in indexes}
+        return sorted([key for key, _ in self._entries.pairs() if key[0] in names])
 
     def keys(self) -> Iterable[ResourceKey]:
         """Return the keys of all resources, in any order."""
@@ -256,7 +252,8 @@ class View:
     def everything(self) -> Changes:
         """Return a set of changes in which every resource and index key of this view counts as changed."""
         kinds = ((KIND, *bucket) for bucket in self._kinds)
-        return Changes(frozenset(self._records), frozenset((*kinds, *self._entries)))
+        keys = frozenset(map(_first, self._records.pairs()))
+        return Changes(keys, frozenset((*kinds, *map(_first, self._entries.pairs()))))
 
     def changed_keys(self, other: View, kind: str) -> set[ResourceKey]:
         """Return the keys of a kind whose resources are not the same objects in another view, earlier or later.
@@ -267,10 +264,10 @@ class View:
         theirs = other._kinds.get((kind, None), _EMPTY_BUCKET).members
         if ours is theirs:
             return set()
-        names = [name for name, resource in ours.items() if theirs.get(name) is not resource]
+        names = [name for name, resource in ours.pairs() if theirs.get(name) is not resource]
         added = sum(name not in theirs for name in names)
         if len(theirs) + added > len(ours):
-            names += [name for name in theirs if name not in ours]
+            names += [name for name, _ in theirs.pairs() if name not in ours]
         return {ResourceKey(kind, *name) for name in names}
 
     def changes_since(self, other: View) -> Changes:
@@ -279,7 +276,8 @@ class View:
             return self.everything()
         kinds = {kind for kind, _ in (*self._kinds, *other._kinds)}
         keys = (key for kind in kinds for key in self.changed_keys(other, kind))
-        return other.with_changes(self.index, ((key, self._records.get(key)) for key in keys))[1]
+        real = other._differing((key, self._records.get(key)) for key in keys)
+        return _changes(real, *_group_changes(real))
 
     def release_order(self, lists: Iterable[tuple[str, str]]) -> None:
         """Free the cached sort order of some resource lists. The next read sorts again.
@@ -303,25 +301,11 @@ class View:
         real = self._differing(changes)
         if not real:
             return View(index, self._records, self._kinds, self._entries, self.unreadable), _NO_CHANGES
-        kinds: defaultdict[tuple[str, str | None], dict[Any, Any]] = defaultdict(dict)
-        index_changes: _IndexChanges = defaultdict(dict)
-        with self._records.mutate() as draft:
-            for key, (old, new) in real.items():
-                if new is None:
-                    del draft[key]
-                else:
-                    draft[key] = new
-                kind, mesh, name = key
-                kinds[kind, mesh][name] = kinds[kind, None][mesh, name] = new
-                _index_changes(key, old, new, index_changes)
-            records = draft.finish()
-        lists, indexes = (
-            _apply(self._kinds, kinds, _next_list),
-            _apply(self._entries, index_changes, _next_listed),
-        )
-        view = View(index, records, lists, indexes, self.unreadable)
-        kind_keys = ((KIND, *bucket) for bucket in kinds)
-        return view, Changes(frozenset(real), frozenset((*kind_keys, *index_changes)))
+        kinds, index_changes = _group_changes(real)
+        records = self._records.with_changes({key: new for key, (_, new) in real.items()})
+        lists = _apply(self._kinds, kinds, _next_list)
+        indexes = _apply(self._entries, index_changes, _next_listed)
+        return View(index, records, lists, indexes, self.unreadable), _changes(real, kinds, index_changes)
 
     def with_unreadable(self, unreadable: Mapping[ResourceKey, Unreadable]) -> View:
         """Return the same resources, with these unreadable records."""
@@ -329,9 +313,7 @@ class View:
             return self
         return View(self.index, self._records, self._kinds, self._entries, dict(unreadable))
 
-    def _differing(
-        self, changes: Iterable[Change]
-    ) -> dict[ResourceKey, tuple[Resource | None, Resource | None]]:
+    def _differing(self, changes: Iterable[Change]) -> _Versions:
         final = {key if type(key) is ResourceKey else ResourceKey(*key): new for key, new in changes}
         real = {}
         for key, new in final.items():
@@ -339,6 +321,22 @@ class View:
             if old is not new and old != new:
                 real[key] = (old, new)
         return real
+
+
+def _group_changes(versions: _Versions) -> tuple[_ListChanges, _IndexChanges]:
+    """Return the changes to the lists and to the secondary indexes that follow from changed resources."""
+    kinds: _ListChanges = defaultdict(dict)
+    index_changes: _IndexChanges = defaultdict(dict)
+    for key, (old, new) in versions.items():
+        kind, mesh, name = key
+        kinds[kind, mesh][name] = kinds[kind, None][mesh, name] = new
+        _index_changes(key, old, new, index_changes)
+    return kinds, index_changes
+
+
+def _changes(versions: _Versions, kinds: _ListChanges, index_changes: _IndexChanges) -> Changes:
+    kind_keys = ((KIND, *bucket) for bucket in kinds)
+    return Changes(frozenset(versions), frozenset((*kind_keys, *index_changes)))
 
 
 def _index_changes(
@@ -367,16 +365,9 @@ def _apply[T](
     Args:
         following: Returns a group after the changes to its members. None stands for an empty group.
     """
-    if not changed:
-        return groups
-    draft = groups.mutate()
-    for name, members in changed.items():
-        group = following(draft.get(name), members)
-        if group is None:
-            del draft[name]
-        else:
-            draft[name] = group
-    return draft.finish()
+    return groups.with_changes(
+        {name: following(groups.get(name), members) for name, members in changed.items()}
+    )
 
 
 def _next_list(bucket: _Bucket | None, changed: Mapping[Any, Any]) -> _Bucket | None:

@@ -6,7 +6,7 @@ from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.reconnections import HoldReason
 from cp.rollouts.acknowledgements import Acknowledgement, acknowledgement_of
 from cp.rollouts.steps import MeshState, trusts_shared_for_zone, zone_trusts
-from cp.services.proxies import one_behind
+from cp.services.proxies import is_behind
 from kds.rules.held_changes import RETURN
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import DATAPLANE
@@ -165,7 +165,7 @@ def _outdated_services(state: MeshState, rollout: Rollout) -> Iterator[str]:
                 continue
             own = _spiffe_id(after, proxy)
             is_listed = any(entry.value == own if own else entry.type == "ServiceTag" for entry in listed)
-            if not is_listed and engine.get(one_behind, state.mesh, name, selector, ()):
+            if not is_listed and engine.get(is_behind, state.mesh, name, selector):
                 late[service.display_name] = True
     if late:
         yield f"MeshService {some_of(list(late))}: the new identities are not listed yet"

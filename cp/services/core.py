@@ -12,7 +12,7 @@ its proxies may be restarting; policies and clients that refer to it are not aff
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
 import msgspec
@@ -54,7 +54,7 @@ from mesh.resource import (
     ResourceKey,
 )
 from mesh.transactions import require_unchanged
-from mesh.view import Changes, View
+from mesh.view import Changes, IndexKey, View
 from raftstore.types import Delete, Key, Precondition, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
@@ -105,10 +105,9 @@ class Generators:
             for resource in view.list(kind):
                 self._enqueue(resource.key)
                 self._reserve_address(resource)
-        for mesh, service in (*view.listed("dataplane_by_service"), *view.listed("dataplane_by_role")):
-            self._enqueue(ResourceKey("MeshService", mesh, service))
-        for mesh, workload in view.listed("dataplane_by_workload"):
-            self._enqueue_workload(mesh, workload)
+        self._enqueue_listed(
+            view.listed("dataplane_by_service", "dataplane_by_role", "dataplane_by_workload")
+        )
 
     def __len__(self) -> int:
         """Number of generated resources."""
@@ -140,7 +139,11 @@ class Generators:
                 self._enqueue(key)
             elif key.kind == "ZoneIngressInsight" and current_epoch(view):
                 self._enqueue(key._replace(kind="ZoneIngress"))
-        for index_key in changes.index_keys:
+        self._enqueue_listed(changes.index_keys)
+
+    def _enqueue_listed(self, index_keys: Iterable[IndexKey]) -> None:
+        """Queue the resources that are generated for the Dataplanes under some index keys."""
+        for index_key in index_keys:
             match index_key:
                 case "dataplane_by_service" | "dataplane_by_role", str(mesh), str(service):
                     self._enqueue(ResourceKey("MeshService", mesh, service))

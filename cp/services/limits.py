@@ -22,3 +22,6 @@ ROUND_KEYS = 1_000
 # MeshServices that the status of a MeshMultiZoneService lists; its condition counts all. Without a limit, the status
 # with its address could not be written any more.
 LISTED_MEMBERS_MAX = 1_000
+
+# Recent profiles of instances that are interned. The instances of a service are derived together, so few suffice.
+SHARED_PROFILES_MAX = 64

@@ -1,21 +1,18 @@
 """Derives the counts, readiness and identities of the proxies behind a service or workload."""
 
+from collections import Counter
+from collections.abc import Iterable
 from typing import NamedTuple
 
+from cp.services.instances import Profile, instance_of
 from mesh.kinds.base import required
-from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
-from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
-from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.proxies.dataplane_networking import Inbound, Networking
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.proxies.coverage import has_mesh_ca
-from mesh.proxies.identity import services_of
 from mesh.proxies.readiness import NOT_LISTENING, ClosedPorts, takes_traffic
-from mesh.proxies.unreachable import is_unreachable
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, selectable_labels
 from mesh.work import spend
 from xds.engine import Context, derivation
-from xds.model.identity.spiffe import spiffe_ids_of
-from xds.model.inputs.dataplanes import closed_ports, held_roles
 from xds.model.inputs.endpoints import Selector, candidates
 
 type Ports = tuple[int | str, ...] | None
@@ -57,37 +54,62 @@ class Behind(NamedTuple):
 @derivation
 def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = ()) -> Behind:
     """Return the counts, availability and identities of the proxies that a selector matches."""
-    names = candidates(ctx, mesh, selector)
-    proxies = [found for name in names if (found := one_behind(ctx, mesh, name, selector, ports)) is not None]
-    counts = [proxy.counts for proxy in proxies]
-    preferred = tuple(name for proxy in proxies for name in proxy.preferred)
-    is_minority = 2 * len(preferred) < sum(proxy.available for proxy in proxies)
+    return _summary(ctx, mesh, candidates(ctx, mesh, selector), selector, ports)
+
+
+@derivation
+def is_behind(ctx: Context, mesh: str, name: str, selector: Selector) -> bool:
+    """Return whether a selector matches a Dataplane."""
+    return bool(_summary(ctx, mesh, [name], selector, ()).counts.total)
+
+
+def _summary(ctx: Context, mesh: str, names: Iterable[str], selector: Selector, ports: Ports) -> Behind:
+    """Summarize those of the named Dataplanes that a selector matches."""
+    labels = set(selector.labels)
+    profiles: dict[str, Profile] = {}
+    for name in names:
+        instance = instance_of(ctx, mesh, name)
+        if instance is not None and labels <= selectable_labels(instance.labels, name).items():
+            profiles[name] = instance.profile
+    sizes = Counter(profiles.values())
+    groups = {
+        profile: behind for profile in sizes if (behind := _of_profile(ctx, mesh, profile, selector, ports))
+    }
+    available = {profile for profile, behind in groups.items() if behind.available}
+    preferred = tuple(
+        name for name, profile in profiles.items() if profile in available and not profile.is_unreachable
+    )
+    is_minority = 2 * len(preferred) < sum(sizes[profile] for profile in available)
+    counts = Count(
+        connected=sum(sizes[profile] * behind.counts.connected for profile, behind in groups.items()),
+        healthy=sum(sizes[profile] * behind.counts.healthy for profile, behind in groups.items()),
+        total=sum(sizes[profile] for profile in groups),
+    )
     return Behind(
-        Count(sum(count.connected for count in counts), sum(count.healthy for count in counts), len(counts)),
-        any(proxy.available for proxy in proxies),
-        tuple(sorted({name for proxy in proxies for name in proxy.services})),
-        tuple(sorted({name for proxy in proxies for name in proxy.spiffe_ids})),
-        {proxy.unreachable for proxy in proxies if proxy.available} == {True},
-        () if is_minority else preferred,
+        counts=counts,
+        available=bool(available),
+        services=tuple(sorted({name for behind in groups.values() for name in behind.services})),
+        spiffe_ids=tuple(sorted({name for profile in groups for name in profile.spiffe_ids})),
+        unreachable={profile.is_unreachable for profile in available} == {True},
+        preferred=() if is_minority else preferred,
     )
 
 
 @derivation
-def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Ports) -> Behind | None:
-    """Return the counts, availability and identities of a single proxy; None if the selector does not match it."""
-    dataplane = DATAPLANE.get(ctx, mesh, name)
-    selector, role = selector.at_proxy(dataplane.spec.roles if dataplane is not None else ())
-    if dataplane is None or not _is_selected(dataplane, selector):
+def _of_profile(ctx: Context, mesh: str, profile: Profile, selector: Selector, ports: Ports) -> Behind | None:
+    """Return the counts, availability and services of one proxy; None if it lacks the selector's tags."""
+    networking = required(profile.spec().networking)
+    selector, role = selector.at_proxy(networking.roles)
+    if not _has_tags(networking, selector):
         return None
-    networking = required(dataplane.spec.networking)
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
-    closed = closed_ports(ctx, *dataplane.key)
+    closed = profile.closed
     selected = [inbound for inbound in inbounds if selector.is_for(inbound.tags or {})]
     if ports is None:
         of_service = (inbound for inbound in selected if set(selector.tags) <= (inbound.tags or {}).items())
         ports = tuple(inbound.target_port for inbound in of_service)
-    is_offered = not role or held_roles(ctx, mesh, name).get(role, False)
+    is_offered = not role or role in profile.held_roles
     serving = [inbound for inbound in selected if is_offered and takes_traffic(inbound, closed)]
     ready = not closed.all if gateway is not None else _serves(serving, ports)
     # An application that has closed one port must not keep other zones from the instance's other ports.
@@ -96,27 +118,11 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     available = ready or (serves_any and _serves(serving + stopped, ports))
     tagged = [gateway] if gateway is not None else inbounds
     services = {(section.tags or {}).get(SERVICE_TAG, "") for section in tagged} - {""}
-    spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
     # Without service tags, a certificate from the mesh's CA names the workload. A proxy with a SPIFFE ID may have one.
     if not services and has_mesh_ca(ctx, mesh):
-        services = set(services_of(dataplane))
-    online = is_online(ctx, mesh, name)
-    unreachable = available and is_unreachable(ctx, *dataplane.key)
-    return Behind(
-        Count(int(online is True), int(ready and online is not False), 1),
-        available,
-        tuple(services),
-        spiffe_ids,
-        unreachable,
-        (name,) if available and not unreachable else (),
-    )
-
-
-@derivation
-def is_online(ctx: Context, mesh: str, name: str) -> bool | None:
-    """Return whether a proxy is connected to any replica; None if it never was."""
-    insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
-    return None if insight is None else insight.spec.is_online
+        services = set(profile.certified)
+    counts = Count(int(profile.is_online is True), int(ready and profile.is_online is not False), 1)
+    return Behind(counts, available, tuple(sorted(services)))
 
 
 def _is_stopped(inbound: Inbound, closed: ClosedPorts) -> bool:
@@ -130,12 +136,7 @@ def _serves(ready: list[Inbound], ports: tuple[int | str, ...]) -> bool:
     return bool(ready) and all(port in served for port in ports)
 
 
-def _is_selected(dataplane: Resource[Dataplane], selector: Selector) -> bool:
-    if not set(selector.labels) <= dataplane.selectable_labels.items():
-        return False
-    networking = dataplane.spec.networking
-    if networking is None:
-        return False
+def _has_tags(networking: Networking, selector: Selector) -> bool:
     spend(2 * len(networking.inbound))
     tagged = [inbound.tags or {} for inbound in networking.inbound if inbound.state != "Ignored"]
     if networking.gateway is not None:
@@ -149,6 +150,5 @@ def wanted_workload(ctx: Context, mesh: str, name: str) -> WorkloadStatus | None
     keys = ctx.lookup("dataplane_by_workload", mesh, name)
     if not keys:
         return None
-    counts = [proxy.counts for key in keys if (proxy := one_behind(ctx, mesh, key.name, Selector(), ()))]
-    count = Count(*map(sum, zip(*counts, strict=True)))
+    count = _summary(ctx, mesh, (key.name for key in keys), Selector(), ()).counts
     return WorkloadStatus(dataplane_proxies=WorkloadProxies(**count._asdict()))

@@ -12,49 +12,42 @@ instance were refused, no rolling update could add a port.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cp.services.instances import Profile, instance_of
 from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.common import LabelSelector
 from mesh.kinds.mesh import MESH
-from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
-from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
-from mesh.proxies.identity import services_of
 from mesh.proxies.readiness import takes_traffic
 from mesh.proxies.selection import inbounds_of_service, offered_ports
-from mesh.proxies.unreachable import is_unreachable
 from mesh.resource import ENV, SERVICE_TAG, WORKLOAD
 from mesh.work import spend
 from xds.engine import Context, derivation
-from xds.model.identity.spiffe import spiffe_ids_of
-from xds.model.inputs.dataplanes import closed_ports, held_roles
 
 # The status lists no more established instances. One of them is enough to keep the service's ports as they are.
 ESTABLISHED_MAX = 16
 
 
-@dataclass(frozen=True, slots=True)
-class Offer:
+class Offer(NamedTuple):
     """The ports and identities that one Dataplane contributes to a service.
 
     Attributes:
+        unreachable_since_ms: When the control plane lost its proxy, in Unix milliseconds; None if it is reachable.
         ready: Whether at least one of its inbounds is ready, and it holds the role if the service is one.
         own_services: If the service is a role, those in the proxy's certificate.
-        unreachable_since_ms: When the control plane lost its proxy, in Unix milliseconds; None if it is reachable.
     """
 
-    dataplane: str
-    created_ms: int
     ports: tuple[Port, ...]
     ready: bool
     spiffe_ids: tuple[str, ...]
-    unreachable_since_ms: int | None
-    own_services: tuple[str, ...] = ()
+    own_services: tuple[str, ...]
+    dataplane: str = ""
+    created_ms: int = 0
+    unreachable_since_ms: int | None = None
 
 
 class Generated(NamedTuple):
@@ -218,31 +211,40 @@ def generates(ctx: Context, mesh: str) -> bool:
 
 
 def _offers(ctx: Context, index: str, mesh: str, service: str, *, tag: str) -> list[Offer]:
-    found = (offer(ctx, key.name, mesh, tag) for key in ctx.lookup(index, mesh, service))
-    return [offered for offered in found if offered is not None]
+    """Return the offers of the Dataplanes that an index lists for a service."""
+    offers = []
+    of_profiles: dict[Profile, Offer | None] = {}
+    for key in ctx.lookup(index, mesh, service):
+        if (instance := instance_of(ctx, mesh, key.name)) is None:
+            continue
+        if instance.profile not in of_profiles:
+            of_profiles[instance.profile] = _offer(ctx, instance.profile, tag)
+        if (offered := of_profiles[instance.profile]) is not None:
+            own = offered._replace(
+                dataplane=key.name,
+                created_ms=instance.created_ms,
+                unreachable_since_ms=instance.unreachable_since_ms,
+            )
+            offers.append(own)
+    return offers
 
 
 @derivation
-def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
-    """Return a Dataplane's ports, readiness and identities for a service; None if it has no inbound for it.
+def _offer(ctx: Context, profile: Profile, service: str) -> Offer | None:
+    """Return the offer of the instances with a profile, without their own fields; None if no inbound is for it.
 
     Args:
         service: The service tag or a role; "" for the inbounds of a Dataplane without service tags.
     """
-    dataplane = DATAPLANE.get(ctx, mesh, name)
-    inbounds = inbounds_of_service(dataplane, service) if dataplane is not None else []
-    if dataplane is None or not inbounds:
+    spec = profile.spec()
+    inbounds = inbounds_of_service(spec, service)
+    if not inbounds:
         return None
-    closed = closed_ports(ctx, *dataplane.key)
-    lost = DATAPLANE_INSIGHT.get(ctx, mesh, name) if is_unreachable(ctx, *dataplane.key) else None
-    is_role = service in dataplane.spec.roles
-    is_offered = not is_role or held_roles(ctx, mesh, name).get(service, False)
+    is_role = service in spec.roles
+    is_offered = not is_role or service in profile.held_roles
     return Offer(
-        dataplane=name,
-        created_ms=dataplane.created_ms,
         ports=offered_ports(inbounds),
-        ready=is_offered and any(takes_traffic(inbound, closed) for inbound in inbounds),
-        spiffe_ids=spiffe_ids_of(ctx, mesh, name, dataplane.zone),
-        unreachable_since_ms=None if lost is None else lost.modified_ms,
-        own_services=services_of(dataplane) if is_role else (),
+        ready=is_offered and any(takes_traffic(inbound, profile.closed) for inbound in inbounds),
+        spiffe_ids=profile.spiffe_ids,
+        own_services=profile.certified if is_role else (),
     )

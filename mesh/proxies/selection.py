@@ -53,14 +53,14 @@ def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
     return any(tags.items() <= found.items() for found in dataplane.spec.tag_sets)
 
 
-def inbounds_of_service(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
+def inbounds_of_service(dataplane: Dataplane, service: str) -> list[Inbound]:
     """Return the inbounds that a Dataplane contributes to a generated MeshService.
 
     Args:
         service: The service tag or a role; "" for the inbounds of a Dataplane without service tags.
     """
-    networking = dataplane.spec.networking
-    if networking is None or (not service and dataplane.spec.services):
+    networking = dataplane.networking
+    if networking is None or (not service and dataplane.services):
         return []
     spend(len(networking.inbound))
     is_role = service in networking.roles

@@ -68,7 +68,7 @@ def _described(ports: Sequence[Port]) -> str:
 
 
 def _ports(dataplane: Resource[Dataplane], service: str) -> tuple[Port, ...]:
-    return offered_ports(inbounds_of_service(dataplane, service if dataplane.spec.services else ""))
+    return offered_ports(inbounds_of_service(dataplane.spec, service if dataplane.spec.services else ""))
 
 
 def _established_ports(context: AnalysisContext, mesh: str, zone: str, service: str) -> tuple[Port, ...]:

@@ -97,7 +97,9 @@ def test_an_incremental_view_matches_a_naive_model_and_reports_exactly_the_chang
         before_records, before = dict(naive.records), naive.answers()
         naive.apply(batch)
         after = naive.answers()
+        previous = view
         view, told = view.with_changes(index, batch)
+        assert view.changes_since(previous) == told
         keys = {k for k in {*before_records, *naive.records} if before_records.get(k) != naive.records.get(k)}
         assert told.keys == keys
         assert told.index_keys == {k for k in {*before, *after} if before.get(k) != after.get(k)}
@@ -119,7 +121,7 @@ def assert_answers(view: View, answers: dict[tuple[Any, ...], Any]) -> None:
             assert list(view.lookup(*key)) == expected
             assert view.is_listed(*key)
     for name in INDEXES:
-        assert view.listed(name) == sorted(key[1:] for key in answers if key[0] == name)
+        assert view.listed(name) == sorted(key for key in answers if key[0] == name)
     assert not view.is_listed("dataplane_by_service", "m1", "none")
     for kind in KINDS:
         for mesh in ("", *MESHES, None):

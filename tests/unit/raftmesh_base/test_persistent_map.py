@@ -27,3 +27,10 @@ def test_changes_leave_all_earlier_versions_as_they_were() -> None:
 def test_a_missing_key_cannot_be_deleted() -> None:
     with pytest.raises(KeyError):
         Map({1: 1}).delete(2)
+
+
+def test_several_changes_at_once_leave_the_original_as_it_was() -> None:
+    original = Map({"kept": 1, "replaced": 2, "removed": 3})
+    changed = original.with_changes({"replaced": 0, "removed": None, "added": 4})
+    assert sorted(changed.pairs()) == [("added", 4), ("kept", 1), ("replaced", 0)]
+    assert sorted(original.pairs()) == [("kept", 1), ("removed", 3), ("replaced", 2)]

@@ -690,6 +690,33 @@ def test_an_event_recomputes_only_the_affected_service() -> None:
     assert sum(world.generators.runs.values()) < 20
 
 
+def test_equal_instances_are_derived_once_and_counted_each() -> None:
+    instances = [dataplane(f"web-{number}", 8080, labels={"pod": str(number)}) for number in range(30)]
+    connected = [insight(f"web-{number}", number < 20) for number in range(25)]
+    world = World(MESH, *instances, *connected)
+    world.settle()
+    counts = world.document("MeshService", "web")["status"]["dataplaneProxies"]
+    assert counts == {"connected": 20, "healthy": 25, "total": 30}
+    runs = world.generators.runs
+    assert runs["instances.instance_of"] == 30
+    # Those that are connected, those that were, and those that never were.
+    assert runs["services._offer"] == runs["proxies._of_profile"] == 3
+
+
+def test_a_new_address_of_an_instance_derives_no_service_again() -> None:
+    instance = resource(dataplane("web-1", 8080))
+    world = World(MESH)
+    world.move(instance)
+    world.settle()
+    world.generators.runs.clear()
+    stored = world.view.get(*instance.key)
+    networking = structs.replace(stored.spec.networking, address="10.0.0.2")
+    moved = replace(stored, spec=structs.replace(stored.spec, networking=networking))
+    world.generators.follow(*world.view.with_changes(world.view.index + 1, [(moved.key, moved)]))
+    assert world.settle() == 0
+    assert world.generators.runs == {"instances.instance_of": 1}
+
+
 def test_a_write_that_was_not_applied_is_planned_again_from_the_present_view() -> None:
     world = World(MESH, dataplane("web-1", 8080))
     while world.generators.step():
