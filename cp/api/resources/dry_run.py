@@ -93,7 +93,7 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
     if impact is not None or review.concerns_calls:
         body |= review.calls_document()
     guarded = changed_resources([result for result in body["results"] if "implied" not in result])
-    if opening := opening_access(write_plan.view, view, guarded):
+    if opening := opening_access(write_plan.reader, view, guarded):
         body["undoOpensAccess"] = opening
     body["id"] = str(identify(write_plan, asked.depth, body, review, impact))
     return body

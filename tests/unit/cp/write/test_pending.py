@@ -1,6 +1,9 @@
 """A planned transaction reads as its resulting view, and is indexed only when a check needs that."""
 
+import random
 from unittest import mock
+
+import pytest
 
 from chaos.builders import dataplane, mesh, mesh_timeout
 from chaos.stored_resources import resource, view_of
@@ -10,6 +13,7 @@ from cp.write.pending import PendingView
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh import view as views
+from mesh.indexes import entries
 from raftmesh.cli.resources.lint import lint_documents
 
 CONFIG = load(None, {}).config
@@ -29,6 +33,25 @@ def test_every_read_sees_the_changes() -> None:
     assert changed().list("Dataplane") == [kept, added]
     assert changed().lookup("dataplane_by_service", "default", "web") == (kept.key, added.key)
     assert list(changed().view()) == [kept, added]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_lookups_between_changes_equal_those_of_a_view_without_building_one(seed: int) -> None:
+    chance = random.Random(seed)
+    versions = [resource(dataplane(name, service=service)) for name in "abcd" for service in ("web", "db")]
+    versions.append(resource(mesh_timeout("all")))
+    index_keys = sorted({key for version in versions for key in entries(version)})
+    expected = view_of(versions[:4:2])
+    pending = PendingView(expected)
+    for _ in range(40):
+        version = chance.choice(versions)
+        change = version.key, chance.choice([version, version, None])
+        expected, _ = expected.with_changes(0, [change])
+        with mock.patch.object(views.View, "with_changes") as built:
+            pending.change(*change)
+            for key in chance.sample(index_keys, 5):
+                assert pending.lookup(*key) == expected.lookup(*key)
+        assert not built.called
 
 
 def test_planning_dataplanes_indexes_none() -> None:
