@@ -19,6 +19,7 @@ import msgspec
 from mesh import naming
 from mesh.documents.json_form import plain, rfc3339
 from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES, from_kubernetes, to_kubernetes
+from mesh.documents.sharing import shared_labels, shared_spec
 from mesh.errors import FieldError, Invalid, Undecodable
 from mesh.formats import protobuf_json, structural
 from mesh.kinds.base import Kind
@@ -359,6 +360,5 @@ def decode_value(key: ResourceKey, value: bytes, version: int, created_ms: int, 
         stored = _stored_decoder(kind).decode(value)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Undecodable(f"cannot decode the stored {kind} {mesh}/{name}: {error}") from None
-    return Resource(
-        kind, mesh, name, stored.labels, stored.spec, stored.status, version, created_ms, modified_ms
-    )
+    labels, spec = shared_labels(stored.labels), shared_spec(stored.spec)
+    return Resource(kind, mesh, name, labels, spec, stored.status, version, created_ms, modified_ms)

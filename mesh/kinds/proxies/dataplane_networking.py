@@ -54,7 +54,8 @@ class Health(Model):
     ready: bool = False
 
 
-class Inbound(Model):
+# mesh/documents/sharing.py has weak references to inbounds and outbounds, for which msgspec requires `gc`.
+class Inbound(Model, gc=True, weakref=True):
     """A port on which the proxy receives traffic for its application.
 
     Attributes:
@@ -124,7 +125,7 @@ class BackendRef(Model):
     labels: Labels | None = None
 
 
-class Outbound(Model):
+class Outbound(Model, gc=True, weakref=True):
     """A local port through which the application calls a service, for proxies without transparent proxying.
 
     Attributes:

@@ -1,0 +1,31 @@
+"""Stored Dataplanes share their equal parts, for as long as one of them exists."""
+
+import weakref
+
+from chaos.builders import dataplane
+from mesh.documents.codec import decode, decode_value, encode_value
+from mesh.resource import Resource
+
+
+def stored(name: str, called: str) -> Resource:
+    outbound = [{"port": 9000, "tags": {"kuma.io/service": called}}]
+    sent = decode(dataplane(name, service="shared", networking={"outbound": outbound}))
+    loaded = decode_value(sent.key, encode_value(sent), 0, 0, 0)
+    assert loaded == sent
+    return loaded
+
+
+def test_instances_have_the_same_inbounds_and_outbounds_only_if_these_are_equal() -> None:
+    first, second, other = (
+        stored(*given).spec.networking for given in (("a", "db"), ("b", "db"), ("c", "api"))
+    )
+    assert first.inbound[0] is second.inbound[0] is other.inbound[0]
+    assert first.outbound[0] is second.outbound[0]
+    assert first.outbound[0] != other.outbound[0]
+
+
+def test_a_part_is_freed_with_its_last_dataplane() -> None:
+    last = stored("a", "called-once")
+    outbound = weakref.ref(last.spec.networking.outbound[0])
+    del last
+    assert outbound() is None
