@@ -201,19 +201,26 @@ def check_document(document: Any, nodes: int = 0) -> int:
     Raises:
         Problem: The document is too deep or too large (400).
     """
-    pending = [(document, 0)]
-    while pending:
-        value, depth = pending.pop()
-        nodes += 1
-        if depth > DOCUMENT_DEPTH_MAX:
-            raise bad_request(f"document: exceeds the limit of {DOCUMENT_DEPTH_MAX} nested levels", TITLE)
-        if nodes > DOCUMENT_NODES_MAX:
+    level = [document]
+    for _ in range(DOCUMENT_DEPTH_MAX + 1):
+        nodes += len(level)
+        below: list[Any] = []
+        for value in level:
+            if isinstance(value, dict):
+                below += value.values()
+            elif isinstance(value, list):
+                below += value
+            else:
+                continue
+            # YAML's aliases can make a level much larger than the text.
+            if nodes + len(below) > DOCUMENT_NODES_MAX:
+                break
+        if nodes + len(below) > DOCUMENT_NODES_MAX:
             raise bad_request(f"document: exceeds the limit of {DOCUMENT_NODES_MAX} values", TITLE)
-        if isinstance(value, dict):
-            pending += [(child, depth + 1) for child in value.values()]
-        elif isinstance(value, list):
-            pending += [(child, depth + 1) for child in value]
-    return nodes
+        if not below:
+            return nodes
+        level = below
+    raise bad_request(f"document: exceeds the limit of {DOCUMENT_DEPTH_MAX} nested levels", TITLE)
 
 
 def _kind(value: Any) -> str:

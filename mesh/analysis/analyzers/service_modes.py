@@ -127,14 +127,18 @@ def _tags_of_dataplane(context: AnalysisContext, dataplane: Resource[Dataplane])
             "reachable-services-ignored",
             "cannot reach its reachableServices: its mesh only has MeshServices",
         )
-    for number, outbound in enumerate(networking.outbound):
-        if not outbound.tags:
-            continue
-        is_of_mesh = outbound.tags.get(MESH_TAG, dataplane.mesh) == dataplane.mesh
-        if is_of_mesh and context.shared(_is_remote_tag, dataplane.mesh, outbound.service, dataplane.zone):
+    tags = {
+        number: outbound.service
+        for number, outbound in enumerate(networking.outbound)
+        if outbound.tags and outbound.tags.get(MESH_TAG, dataplane.mesh) == dataplane.mesh
+    }
+    # The instances of a service have the same outbounds, and so share this result.
+    remote = context.shared(_remote_tags, dataplane.mesh, dataplane.zone, *tags.values()) if tags else ()
+    for number, tag in tags.items():
+        if tag in remote:
             yield (
                 "tags-between-zones",
-                f"has no endpoints for networking.outbound[{number}]: {outbound.service} runs in another zone, "
+                f"has no endpoints for networking.outbound[{number}]: {tag} runs in another zone, "
                 "which a tag-based outbound cannot reach in a mesh that only has MeshServices",
             )
 
@@ -168,6 +172,10 @@ def _backend_refs(resource: Resource) -> Iterator[tuple[str, BackendRef]]:
     for number, entry in enumerate(resource.spec.to or () if resource.kind in ROUTE_KINDS else ()):
         for rule in entry.rules or ():
             yield from ((f"spec.to[{number}]", ref) for ref in rule.default.backend_refs or ())
+
+
+def _remote_tags(context: AnalysisContext, mesh: str, zone: str, *tags: str) -> frozenset[str]:
+    return frozenset(tag for tag in tags if context.shared(_is_remote_tag, mesh, tag, zone))
 
 
 def _is_remote_tag(context: AnalysisContext, mesh: str, tag: str, zone: str) -> bool:

@@ -4,6 +4,7 @@ Groups are formed while they are read. So finding one proxy at which a policy ha
 """
 
 import copy
+import hashlib
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import tee
@@ -190,7 +191,7 @@ def shape_of(reader: Reader, dataplane: Resource) -> bytes:
     It includes the Dataplane's name only if some resource selects it by name.
     """
     networking, name = dataplane.spec.networking, dataplane.display_name
-    return msgspec.msgpack.encode(
+    encoded = msgspec.msgpack.encode(
         (
             name if reader.lookup("by_selected", dataplane.mesh, DISPLAY_NAME, name) else "",
             [pair for pair in dataplane.labels.items() if pair[0] != DISPLAY_NAME],
@@ -204,6 +205,8 @@ def shape_of(reader: Reader, dataplane: Resource) -> bytes:
             is_redirected(reader, dataplane),
         )
     )
+    # The diagnosis keeps the result for each Dataplane.
+    return hashlib.blake2b(encoded, digest_size=16).digest()
 
 
 # --- the backends of routes ----------------------------------------------------------------------

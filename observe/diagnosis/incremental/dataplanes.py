@@ -24,6 +24,9 @@ log = logging.getLogger(__name__)
 
 _NO_RESOURCES = View.empty()
 
+type _NamedRef = tuple[str, str, int]
+"""The kind, name and port of a `backendRef`."""
+
 
 class _Facts(NamedTuple):
     findings: Findings
@@ -136,6 +139,18 @@ def _service_ports(ctx: Context, kind: str, mesh: str, name: str) -> list[int]:
     return [] if service is None else [port.port for port in ports_of(service)]
 
 
+@derivation
+def _are_resolved(ctx: Context, mesh: str, tags: tuple[str, ...], refs: tuple[_NamedRef, ...]) -> bool:
+    """Return whether all these tags and names lead to service ports. The instances of a service share the result."""
+    return all(_is_service_tag(ctx, mesh, tag) for tag in tags) and all(
+        _has_port(_service_ports(ctx, kind, mesh, name), port) for kind, name, port in refs
+    )
+
+
+def _has_port(ports: list[int], port: int) -> bool:
+    return port in ports if port else bool(ports)
+
+
 def _ports_behind(ctx: Context, dataplane: Resource, ref: Any) -> list[int]:
     """Return the ports of the services to which an outbound's `backendRef` refers."""
     if ref.name and (ports := _service_ports(ctx, ref.kind, dataplane.mesh, ref.name)):
@@ -145,13 +160,12 @@ def _ports_behind(ctx: Context, dataplane: Resource, ref: Any) -> list[int]:
 
 def _has_unresolved_outbound(ctx: Context, dataplane: Resource) -> bool:
     """Return whether an outbound may not lead to a service port. explanations/destinations.py examines those."""
-    for outbound in dataplane.spec.networking.outbound:
-        ref = outbound.backend_ref
-        if ref is None:
-            is_resolved = _is_service_tag(ctx, dataplane.mesh, outbound.service)
-        else:
-            ports = _ports_behind(ctx, dataplane, ref)
-            is_resolved = ref.port in ports if ref.port else bool(ports)
-        if not is_resolved:
-            return True
-    return False
+    outbounds = dataplane.spec.networking.outbound
+    tags = tuple(outbound.service for outbound in outbounds if outbound.backend_ref is None)
+    refs = [outbound.backend_ref for outbound in outbounds if outbound.backend_ref is not None]
+    if _are_resolved(ctx, dataplane.mesh, tags, tuple((ref.kind, ref.name, ref.port) for ref in refs)):
+        return False
+    # A reference may also select by labels, or by a name that depends on the Dataplane's zone and namespace.
+    return not _are_resolved(ctx, dataplane.mesh, tags, ()) or not all(
+        _has_port(_ports_behind(ctx, dataplane, ref), ref.port) for ref in refs
+    )

@@ -93,3 +93,15 @@ def test_a_service_update_with_unchanged_ports_does_not_reanalyze_its_clients() 
     view = written(view, mesh_service("api", selector={"dataplaneTags": {"kuma.io/service": "db"}}))
     analysis.update(view, context_of(view))
     assert analysis.engine.runs["dataplanes._analyze"] == 1
+
+
+def test_the_outbounds_of_equal_instances_are_resolved_once() -> None:
+    clients = [proxy(f"p{number}", web="Ready") for number in range(20)]
+    for client in clients:
+        client["networking"]["outbound"] = [{"port": 9000, "tags": {"kuma.io/service": "api"}}]
+    view = view_of([MESH, *clients], "east")
+    analysis = DataplaneAnalysis()
+    assert len(analysis.update(view, context_of(view)).unresolved) == 20
+    assert analysis.engine.runs["dataplanes._are_resolved"] == 1
+    view = written(view, proxy("server", api="Ready"))
+    assert not analysis.update(view, context_of(view)).unresolved
