@@ -4,7 +4,7 @@ The order of its items differs between processes, whatever PYTHONHASHSEED is. So
 """
 
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
-from typing import Any, Self, overload
+from typing import Any, Self, cast, overload
 
 from rpds import HashTrieMap
 
@@ -48,8 +48,7 @@ class Map[K, V](Mapping[K, V]):
     def pairs(self) -> list[tuple[K, V]]:
         """Return all items at once, which is ten times as fast as iterating over them."""
         # The library's iterators copy a path of the trie at each step. Its support for pickling does not.
-        pairs: list[tuple[K, V]] = self._trie.__reduce__()[1][0]
-        return pairs
+        return cast("list[tuple[K, V]]", self._trie.__reduce__()[1][0])
 
     def with_changes(self, changes: Mapping[K, V | None]) -> Map[K, V]:
         """Return a copy with some items set, and without those whose new value is None. Raises KeyError."""
