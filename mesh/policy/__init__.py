@@ -11,6 +11,7 @@ Each step from the stored policies to a configuration is a module of pure functi
     merging/last_match    turns `from` selectors into conditions on client tags, for Envoy
     merging/subset        expands the same selectors into the tag combinations that the inspection API lists
     merging/single        merges policies that have a single `default` (`single_rule`)
+    elements              decides which entries apply to some traffic, and which override which
     inspection/documents  builds the inspection API's responses: a proxy's rules and their source policies
 
 For example, this finds a proxy's timeouts for one port of a service:

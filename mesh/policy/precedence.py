@@ -9,14 +9,13 @@ The criteria are, from the most to the least significant:
 5. for an element of `to`, the kind of its target, and whether that names a MeshService's port;
 6. the display name: "a" wins over "z".
 
-Whole policies, outbound elements and inbound elements have different fields, so each has its own sort key. Elements for
-services that are defined by tags ignore the fifth criterion: they keep the order of their lists.
+Elements for services that are defined by tags ignore the fifth criterion: they keep the order of their lists.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import NamedTuple
 
-from mesh.policy.metadata import Meta
+from mesh.policy.metadata import Meta, Origin, Role
 from mesh.policy.values import Entry, Item, TargetRef, target_of
 
 KIND_RANK: Mapping[str, int] = {
@@ -38,25 +37,34 @@ def descending(name: str) -> bytes:
     return name.encode(errors="surrogatepass").translate(_INVERTED) + b"\xff"
 
 
-def selection_rank(ref: TargetRef) -> tuple[int, int, bool]:
-    """Return a sort key that is higher the more specifically a top-level targetRef selects proxies.
+class Rank(NamedTuple):
+    """A sort key for ascending precedence, with one field for each criterion."""
 
-    The kind counts first. Among Dataplane references, a name counts next, and then a section name. Labels do not count,
-    because Kuma ranks a label selector like a reference to all Dataplanes.
-    """
-    if ref["kind"] != "Dataplane":
-        return KIND_RANK.get(ref["kind"], 0), 0, False
-    return KIND_RANK["Dataplane"], int(bool(ref.get("name"))), bool(ref.get("sectionName"))
+    is_chosen: bool
+    selection: tuple[int, bool, bool]
+    origin: Origin
+    role: Role
+    detail: tuple[int, ...]
+    name: bytes
+
+    def wins_by(self, other: Rank) -> str:
+        """Return the name of the criterion by which this rank is higher than another; "" if it is not."""
+        deciding = (name for name, own, its in zip(self._fields, self, other, strict=True) if own != its)
+        return next(deciding) if self > other else ""
 
 
-def policy_key(policy: Item) -> tuple[Any, ...]:
-    """Return the key that sorts whole policies by ascending precedence."""
-    return (not policy.meta.yields, *_policy_rank(target_of(policy), policy.meta))
+def _rank(is_chosen: bool, top: TargetRef, meta: Meta, *detail: int) -> Rank:
+    # Labels do not count, because Kuma ranks a label selector like a reference to all Dataplanes.
+    is_dataplane = top["kind"] == "Dataplane"
+    is_named = is_dataplane and bool(top.get("name"))
+    has_section = is_dataplane and bool(top.get("sectionName"))
+    selection = KIND_RANK.get(top["kind"], 0), is_named, has_section
+    return Rank(is_chosen, selection, meta.origin, meta.role, detail, descending(meta.display_name))
 
 
-def listed_key(entry: Entry) -> tuple[Any, ...]:
-    """Return the key that sorts the elements of `to` lists by ascending precedence, for services defined by tags."""
-    return (_is_chosen(entry), *_policy_rank(entry.top, entry.source.meta))
+def _listener_tags(top: TargetRef) -> int:
+    """Among otherwise equal policies for a MeshGateway, the one that selects listeners by more tags wins."""
+    return len(top.get("tags") or ()) if top["kind"] == "MeshGateway" else 0
 
 
 def _is_chosen(entry: Entry) -> bool:
@@ -64,37 +72,27 @@ def _is_chosen(entry: Entry) -> bool:
     return not entry.source.meta.yields or entry.target.get("kind", "Mesh") != "Mesh"
 
 
-def _policy_rank(ref: TargetRef, meta: Meta) -> tuple[Any, ...]:
-    # Among otherwise equal policies for a MeshGateway, the one that selects listeners by more tags wins.
-    tags = len(ref.get("tags") or ()) if ref["kind"] == "MeshGateway" else 0
-    return (*selection_rank(ref), meta.origin, meta.role, tags, descending(meta.display_name))
+def policy_key(policy: Item) -> Rank:
+    """Return the rank of a whole policy."""
+    top = target_of(policy)
+    return _rank(not policy.meta.yields, top, policy.meta, _listener_tags(top))
 
 
-def outbound_key(entry: Entry) -> tuple[Any, ...]:
-    """Return the key that sorts the elements of `to` lists by ascending precedence."""
-    meta, target = entry.source.meta, entry.target
-    sectioned = target["kind"] == "MeshService" and bool(target.get("sectionName"))
-    return (
-        _is_chosen(entry),
-        *selection_rank(entry.top),
-        meta.origin,
-        meta.role,
-        KIND_RANK.get(target["kind"], 0),
-        sectioned,
-        descending(meta.display_name),
-    )
+def listed_key(entry: Entry) -> Rank:
+    """Return the rank of an element of `to` for a service that is defined by tags."""
+    return _rank(_is_chosen(entry), entry.top, entry.source.meta, _listener_tags(entry.top))
 
 
-def inbound_key(entry: Entry) -> tuple[Any, ...]:
-    """Return the key that sorts the elements of `from` and `rules` lists by ascending precedence."""
-    meta = entry.source.meta
-    return (
-        not meta.yields,
-        *selection_rank(entry.top),
-        meta.origin,
-        meta.role,
-        descending(meta.display_name),
-    )
+def outbound_key(entry: Entry) -> Rank:
+    """Return the rank of an element of `to` for a destination that is a resource."""
+    kind = entry.target["kind"]
+    has_section = kind == "MeshService" and bool(entry.target.get("sectionName"))
+    return _rank(_is_chosen(entry), entry.top, entry.source.meta, KIND_RANK.get(kind, 0), has_section)
+
+
+def inbound_key(entry: Entry) -> Rank:
+    """Return the rank of an element of `from` or `rules`."""
+    return _rank(not entry.source.meta.yields, entry.top, entry.source.meta)
 
 
 def sort_policies(policies: Iterable[Item]) -> list[Item]:

@@ -229,10 +229,8 @@ def _overview(question: _ExplainRequest) -> Json:
     decided = verdicts(view, proxy_of(view, item_of(dataplane)), shadow=question.shadow)
     applied = []
     for policy, verdict in reversed(decided.chosen):
-        stored = view.get(*policy.meta.key)
-        assert stored is not None, "policies come from the view"
         inbounds = [endpoint.section for endpoint in verdict.endpoints]
-        applied.append(_resource(stored, question.commits) | {"inbounds": inbounds})
+        applied.append(_resource(policy, question.commits) | {"inbounds": inbounds})
     names: dict[str, list[str]] = {}
     for type_url, name in sorted(item_names(Engine(view), question.plan)):
         names.setdefault(type_url, []).append(name)

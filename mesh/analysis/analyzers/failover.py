@@ -15,9 +15,10 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.grants import admitting, lists_caller
 from mesh.analysis.registry import Needs, analyzer
-from mesh.analysis.status.population import Callee, Group, Population, backend_refs, backends_of, shape_of
+from mesh.analysis.status.population import Group, Population, backend_refs, backends_of, shape_of
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.naming import service_id
+from mesh.policy.elements import Callee
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.matching.targetref import matched
 from mesh.policy.values import Item, elements

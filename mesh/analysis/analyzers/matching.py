@@ -19,18 +19,18 @@ from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.analysis.status import hazards
 from mesh.analysis.status.binding import Encounter, compare
-from mesh.analysis.status.elements import Element, differs
 from mesh.analysis.status.hazards import HAZARD_CODES, Hazards
-from mesh.analysis.status.overrides import Effect, Rivalry
+from mesh.analysis.status.overrides import Effect, Rivalry, differs
 from mesh.analysis.status.population import Population
 from mesh.analysis.status.references import Missing, References
 from mesh.documents.federation import KEPT_FROM
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, binding_policies, describe
+from mesh.policy.elements import Element
 from mesh.policy.initial import is_default_policy
-from mesh.policy.matching.proxy import has_tags, item_of, proxy_in
-from mesh.policy.precedence import policy_key, selection_rank
+from mesh.policy.matching.proxy import gateway_weight, item_of, proxy_in
+from mesh.policy.precedence import policy_key
 from mesh.proxies.coverage import count_unmeshed
 from mesh.proxies.selection import builtin_gateways
 from mesh.reader import Reader
@@ -187,7 +187,7 @@ def _compare_with_binding(context: AnalysisContext, key: ResourceKey) -> Encount
 
 
 def _policy_hazards(context: AnalysisContext, key: ResourceKey) -> list[hazards.Hazard]:
-    harmful = hazards_of(context, key.mesh).of_policy(required(context.view.get(*key)))
+    harmful = context.shared(hazards_of, key.mesh).of_policy(required(context.view.get(*key)))
     # Until a mesh has proxies, the response to a write is the same as Kuma's.
     if harmful and context.write and not context.write.is_dry_run and not _has_proxies(context, key.mesh):
         return []
@@ -282,12 +282,12 @@ def _gateway_reach(context: AnalysisContext, key: ResourceKey) -> Reach:
 
 def _served_gateways(gateway: Resource, view: Reader) -> Iterator[str]:
     """For each proxy that a MeshGateway selects, yield the name of the MeshGateway that the proxy serves."""
-    is_zonal = gateway.origin == "zone" and gateway.zone
     for dataplane in builtin_gateways(view, gateway.mesh):
         proxy = proxy_in(view, dataplane)
-        if proxy.gateway_meta is None or (is_zonal and proxy.meta.zone not in ("", gateway.zone)):
-            continue
-        if any(has_tags(selector.match or {}, proxy.gateway_tags) for selector in gateway.spec.selectors):
+        if (
+            proxy.gateway_meta
+            and gateway_weight(item_of(gateway), proxy.meta, proxy.gateway_tags) is not None
+        ):
             yield proxy.gateway_meta.name
 
 
@@ -327,24 +327,19 @@ def _remedy(own: Element, winners: set[Element]) -> str:
 
 
 def _precedence_remedy(own: Element, winner: Element) -> str:
-    """Return advice for the author of the overridden entry `own`, naming the rule by which `winner` takes precedence.
-
-    The rules are checked in the same order as in mesh/policy/precedence.py.
-    """
+    """Return advice for the author of the overridden entry `own`, naming the criterion by which `winner` wins."""
     general = CODES["policy-overridden"].remedy
-    losing = own.policy.meta
-    winning = winner.policy.meta
     if _is_default(winner) and winner.is_broad and not _is_default(own):
         return "it begins to count when you run `raftmesh cluster finish-upgrade`"
-    if selection_rank(own.entry.top) != selection_rank(winner.entry.top):
-        return general
-    if winning.origin > losing.origin:
-        return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
-    if winning.role > losing.role:
-        higher, lower = (meta.labels.get(POLICY_ROLE, "system") for meta in (winning, losing))
-        return f"the role {higher} takes precedence over the role {lower}, whatever the names: {general}"
-    is_by_name = own.term is None and winner.term is None and winning.display_name < losing.display_name
-    return _BY_NAME if is_by_name else general
+    match policy_key(winner.policy).wins_by(policy_key(own.policy)):
+        case "origin":
+            return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
+        case "role":
+            higher, lower = (each.policy.meta.labels.get(POLICY_ROLE, "system") for each in (winner, own))
+            return f"the role {higher} takes precedence over the role {lower}, whatever the names: {general}"
+        case "name" if own.term is None and winner.term is None:
+            return _BY_NAME
+    return general
 
 
 def _names(kind: str, elements: set[Element]) -> tuple[str, ...]:

@@ -18,12 +18,12 @@ from mesh.admission.kuma_defaults import (
 )
 from mesh.analysis.analyzers.protocols import of_destination
 from mesh.analysis.codes import CODES
-from mesh.analysis.status.elements import Element, elements_of, selects_all
 from mesh.analysis.status.overrides import Rivalry
 from mesh.formats.durations import parse_s
 from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.policy_structs import REQUESTS
+from mesh.policy.elements import Element, elements_of, selects_all
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.matching.targetref import find_route

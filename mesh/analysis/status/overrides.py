@@ -1,10 +1,8 @@
 """Find the proxies that a policy selects, where its settings take effect, and which policies override them elsewhere.
 
-Each policy entry competes with its rivals: the entries that cover all of its traffic. An entry that covers just a part
-of the traffic is no rival, so that a setting is never wrongly reported as overridden.
-
-Policies are never compared in pairs. The winner of each setting is found once for each place, which stands for all
-inbounds or proxies that the same policies select. An entry is then only compared with these winners.
+This applies mesh/policy/elements.py to a whole mesh, without comparing policies in pairs. The winner of each setting is
+found once for each place, which stands for all inbounds or proxies that the same policies select. An entry is then
+only compared with these winners.
 """
 
 import copy
@@ -16,46 +14,40 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, NamedTuple
 
+from mesh.admission.defaults import is_initial_timeout
 from mesh.analysis.analyzers.protocols import of_destination
 from mesh.analysis.status.binding import ALLOWING, conflicts_at, covers
-from mesh.analysis.status.elements import (
-    Element,
-    Order,
-    elements_of,
-    inbound_order,
-    listed_order,
-    name_order,
-    outbound_order,
-    selects_all,
-)
-from mesh.analysis.status.population import Callee, Cohort, Group, Population
+from mesh.analysis.status.population import Cohort, Group, Population
 from mesh.indexes import target_term
 from mesh.kinds.base import required
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.policy.binding import PERMISSION
-from mesh.policy.matching.destination import resolve
+from mesh.policy.elements import (
+    Callee,
+    Element,
+    Order,
+    Rivals,
+    Traffic,
+    elements_of,
+    includes,
+    listed_order,
+    name_order,
+    rivals_for,
+    selects_all,
+    traffic_of,
+)
 from mesh.policy.matching.proxy import Endpoint, item_of
 from mesh.policy.matching.targetref import Bindings, selector_key
 from mesh.policy.merging.inbound import Match
 from mesh.policy.merging.merge import collects
-from mesh.policy.metadata import Authority, Origin, Role
-from mesh.policy.values import Item, target_of
+from mesh.policy.metadata import Authority, with_section
+from mesh.policy.values import Item
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource
 from mesh.work import spend
 
-type _Key = tuple[Any, ...]
-"""Some traffic: its direction, and any destination or client."""
 type _Term = tuple[str, str] | None
-
-_ANY = ("to", "", "")
-
-
-class _Rivals(NamedTuple):
-    """The policy entries that are indexed under some keys, and the order of their precedence."""
-
-    keys: tuple[_Key, ...]
-    order: Order
+type _Tags = tuple[Any, ...]
 
 
 class _Contest(NamedTuple):
@@ -68,9 +60,9 @@ class _Contest(NamedTuple):
     """
 
     element: Element
-    rivals: _Rivals
+    rivals: Rivals
     callee: Callee | None = None
-    dominant: Sequence[_Rivals] = ()
+    dominant: Sequence[Rivals] = ()
 
 
 @dataclass(eq=False)
@@ -152,13 +144,13 @@ class _Index:
     """
 
     def __init__(self) -> None:
-        self.entries: dict[_Key, dict[bytes, list[Element]]] = defaultdict(dict)
+        self.entries: dict[Traffic, dict[bytes, list[Element]]] = defaultdict(dict)
         self.selectors: dict[_Term, dict[bytes, Item]] = defaultdict(dict)
         self.settings: set[str] = set()
-        self.scopes: dict[_Key, set[_Key]] = defaultdict(set)
-        self.denials: dict[int, dict[str, dict[_Key, Match]]] = defaultdict(dict)
+        self.scopes: dict[_Tags, set[_Tags]] = defaultdict(set)
+        self.denials: dict[int, dict[str, dict[Traffic, Match]]] = defaultdict(dict)
 
-    def add(self, element: Element, keys: Iterable[_Key]) -> None:
+    def add(self, element: Element, keys: Iterable[Traffic]) -> None:
         """Add a policy entry under the keys of its traffic."""
         self.settings.update(element.settings)
         if element.field == "from":
@@ -168,23 +160,23 @@ class _Index:
         for key in keys:
             self.entries[key].setdefault(element.selector, []).append(element)
 
-    def including_scopes(self, scope: _Key) -> tuple[_Key, ...]:
+    def including_scopes(self, scope: _Tags) -> tuple[Traffic, ...]:
         """Return the keys of the `from` entries that apply to all clients with these tags."""
         others = [other for first in ((), *zip(scope)) for other in self.scopes.get(first, ())]
         spend(1 + len(others) // 2)
-        return tuple(("from", *other) for other in others if set(other) <= set(scope))
+        return tuple(Traffic("from", scope=other) for other in others if set(other) <= set(scope))
 
-    def denying(self, match: Match) -> tuple[_Key, ...]:
+    def denying(self, match: Match) -> tuple[Traffic, ...]:
         """Return the keys of the permission rules that deny all clients of a matcher."""
-        keys: list[_Key] = []
+        keys: list[Traffic] = []
         for length, by_id in self.denials.items():
             denials = by_id.get(_spiffe_id(match)[:length], {})
             spend(1 + len(denials))
             keys += [key for key, denial in denials.items() if covers(denial, match)]
         return tuple(keys)
 
-    def _add_denial(self, match: Match) -> _Key:
-        key = "deny", repr(match)
+    def _add_denial(self, match: Match) -> Traffic:
+        key = Traffic("deny", scope=(repr(match),))
         spiffe_id = _spiffe_id(match)
         self.denials[len(spiffe_id)].setdefault(spiffe_id, {})[key] = match
         return key
@@ -198,11 +190,11 @@ class Rivalry:
         self._reader = population.reader
         self._kind = POLICY_KINDS[kind]
         self._elements: dict[tuple[str, str, str], list[Element]] = {}
-        self._ranked: dict[tuple[_Key, bytes, Order], dict[str | None, list[Element]]] = {}
+        self._ranked: dict[tuple[Traffic, bytes, Order], dict[str | None, list[Element]]] = {}
         self._selected: dict[bytes, _Selected] = {}
         self._layouts: dict[Group, _Layout] = {}
         self._places: dict[Hashable, _Place] = {}
-        self._merged: dict[tuple[_Rivals, bytes], dict[str, Element]] = {}
+        self._merged: dict[tuple[Rivals, bytes], dict[str, Element]] = {}
 
     def elements(self, policy: Resource) -> list[Element]:
         """Return the entries of a policy."""
@@ -216,7 +208,8 @@ class Rivalry:
         Args:
             examines_all: Whether to examine all proxies, even if that cannot show any setting to be overridden.
         """
-        selected = self._selected_by(policy)
+        if (selected := self._selected.get(selector := selector_key(item_of(policy)))) is None:
+            selected = self._selected[selector] = _Selected({}, self._population.candidates(policy))
         further = self._examine(policy, selected)
         if examines_all:
             deque(further, maxlen=0)
@@ -251,18 +244,14 @@ class Rivalry:
             element: An entry of `to` or `rules`. It may belong to another policy kind, for example to find the retries
                 for the traffic of a MeshTimeout entry.
         """
-        keys = list(self._keys(element))
-        order = inbound_order
-        if element.field == "to":
-            resources = [what for _, what, _ in keys if isinstance(what, tuple)]
-            is_by_tag = not resources and any(
-                what == "tag" and self._population.is_usual(name) for _, what, name in keys
-            )
-            order = listed_order if is_by_tag else outbound_order
-            keys += [_ANY, *(("to", resource, "") for resource in resources)]
-        else:
-            keys.append((element.field,))
-        rivals = _Rivals(tuple(keys), order)
+        traffic = traffic_of(self._reader, element)
+        broadest = rivals_for(Traffic(element.field))
+        covering = chain(*(rivals_for(part).traffic for part in traffic), broadest.traffic)
+        is_by_tag = [part.field for part in traffic] == ["tag"] and self._population.is_usual(
+            *traffic.values()
+        )
+        order = listed_order if is_by_tag else broadest.order
+        rivals = Rivals(tuple(covering), order)
         if (winners := self._merged.get((rivals, element.selector))) is None:
             place = self._place_including(element)
             tops = {setting: self._top(rivals, place, setting) for setting in self._index.settings}
@@ -286,74 +275,41 @@ class Rivalry:
         for stored in chain.from_iterable(self._reader.list(kind, self._population.mesh) for kind in kinds):
             for element in self.elements(stored):
                 index.selectors[element.term].setdefault(element.selector, element.policy)
-                if element.policy.meta.shadow:
-                    continue
-                keys = self._keys(element)
-                index.add(
-                    element, keys if stored.kind == self._kind.name else (("http", key) for key in keys)
-                )
+                if not element.policy.meta.shadow:
+                    traffic = traffic_of(self._reader, element)
+                    index.add(element, traffic if stored.kind == self._kind.name else map(_as_http, traffic))
         return index
 
-    def _keys(self, element: Element) -> Iterator[_Key]:
-        """Yield the index keys of a policy entry."""
-        target = element.entry.target
-        if element.field != "to":
-            yield element.field, *element.scope
-        elif "MeshHTTPRoute" in (element.entry.top["kind"], target["kind"]):
-            yield "to", "route", repr((element.entry.top if target["kind"] == "Mesh" else None, target))
-        elif target["kind"] == "Mesh":
-            yield _ANY
-        else:
-            if target["kind"] == "MeshService" and not target.get("labels"):
-                yield "to", "tag", target.get("name")
-            for destination in resolve(self._reader, element.policy.meta, target):
-                yield "to", destination.meta.key, destination.section
-
     def _contests(self, element: Element) -> Iterator[_Contest]:
-        if element.field == "to":
-            yield from self._outbound(element)
-        elif element.field == "from":
-            rivals = _Rivals(self._index.including_scopes(element.scope), listed_order)
+        """Pair a policy entry with the entries that can override it, once for each destination and port."""
+        if element.field == "from":
+            rivals = Rivals(self._index.including_scopes(element.scope), listed_order)
             # If any permission has `rules`, `from` entries can only deny.
             is_allowing = self._kind.name == PERMISSION and element.settings.get("action") != "Deny"
             yield _Contest(
-                element, rivals, dominant=[_Rivals((("rules",),), name_order)] if is_allowing else ()
+                element, rivals, dominant=[Rivals((Traffic("rules"),), name_order)] if is_allowing else ()
             )
         elif self._kind.name == PERMISSION:
             yield from self._of_permission(element)
         else:
-            order = listed_order if element.field == "default" else inbound_order
-            yield _Contest(element, _Rivals(tuple(self._keys(element)), order))
+            for traffic, callee in traffic_of(self._reader, element).items():
+                for rivals in map(rivals_for, self._by_port(traffic, callee)):
+                    yield _Contest(element, rivals, callee, self._http_routes(element, rivals))
 
-    def _outbound(self, element: Element) -> Iterator[_Contest]:
-        """Pair a `to` entry with the entries that can override it, once for each destination and port.
+    def _by_port(self, traffic: Traffic, callee: Callee | None) -> list[Traffic]:
+        """Divide the calls to all ports of a service, because a rival may be for just one of them."""
+        kri = traffic.destination
+        if not isinstance(callee, tuple) or kri != with_section(kri, ""):
+            return [traffic]
+        ports = getattr(required(self._reader.get(*callee)).spec, "ports", ())
+        return [Traffic("to", with_section(kri, port.section)) for port in ports] or [traffic]
 
-        If the destination is a resource such as a MeshService, precedence also depends on how specific the entries are.
-        If it is a service tag, only the order of the policies and their entries counts.
-        """
-        for key in self._keys(element):
-            _, what, detail = key
-            if what == "tag":
-                rivals = _Rivals((key, _ANY), listed_order)
-                yield _Contest(element, rivals, detail, self._http_routes(element, key))
-            elif isinstance(what, tuple):
-                ports = getattr(required(self._reader.get(*what)).spec, "ports", ())
-                for section in [detail] if detail or not ports else [port.section for port in ports]:
-                    keys = ("to", what, section), ("to", what, "")
-                    rivals = _Rivals((*keys, _ANY), outbound_order)
-                    yield _Contest(element, rivals, what, self._http_routes(element, *keys))
-            else:
-                yield _Contest(element, _Rivals((key,), outbound_order))
-
-    def _http_routes(self, element: Element, *keys: _Key) -> list[_Rivals]:
-        """Return the MeshHTTPRoute entries that replace a MeshTCPRoute entry because its destination speaks HTTP.
-
-        Args:
-            keys: The index keys of the destination.
-        """
-        routes = [
-            _Rivals((("http", key),), name_order) for key in keys if ("http", key) in self._index.entries
-        ]
+    def _http_routes(self, element: Element, rivals: Rivals) -> list[Rivals]:
+        """Return the MeshHTTPRoute entries that replace a MeshTCPRoute entry because its destination speaks HTTP."""
+        if self._kind.name != "MeshTCPRoute":
+            return []
+        keys = (_as_http(traffic) for traffic in rivals.traffic if traffic.destination)
+        routes = [Rivals((key,), name_order) for key in keys if key in self._index.entries]
         protocols = of_destination(self._reader, element.policy, element.entry.target) if routes else None
         return routes if protocols and protocols <= REQUESTS else []
 
@@ -363,13 +319,13 @@ class Rivalry:
         A denial wins whatever the order of the policies, so a rule with a `deny` list is never overridden.
         """
         config = element.entry.config
-        nobody = _Rivals((), name_order)
+        nobody = Rivals((), name_order)
         if config.get("deny"):
             yield _Contest(element, nobody)
             return
         allowing = replace(element, settings={"action": "Allow"}, scope=())
         for match in chain.from_iterable(config.get(name) or () for name in ALLOWING):
-            yield _Contest(allowing, nobody, dominant=[_Rivals(self._index.denying(match), name_order)])
+            yield _Contest(allowing, nobody, dominant=[Rivals(self._index.denying(match), name_order)])
 
     # --- the winner at a place ---
 
@@ -386,7 +342,7 @@ class Rivalry:
         return top if top is not None and order(top) > order(element) else None
 
     def _top(
-        self, rivals: _Rivals, place: _Place, setting: str | None, authority: Authority = Authority.NONE
+        self, rivals: Rivals, place: _Place, setting: str | None, authority: Authority = Authority.NONE
     ) -> Element | None:
         """Return the entry of the highest precedence that applies at a place.
 
@@ -398,7 +354,7 @@ class Rivalry:
         if question in place.winners:
             return place.winners[question]
         tops = []
-        for key in rivals.keys:
+        for key in rivals.traffic:
             selectors = self._index.entries.get(key, {}).keys() & place.selectors
             spend(1 + 2 * len(selectors))
             for selector in selectors:
@@ -409,7 +365,7 @@ class Rivalry:
         place.winners[question] = max(tops, key=rivals.order, default=None)
         return place.winners[question]
 
-    def _by_setting(self, key: _Key, selector: bytes, order: Order) -> dict[str | None, list[Element]]:
+    def _by_setting(self, key: Traffic, selector: bytes, order: Order) -> dict[str | None, list[Element]]:
         """Return the entries of one key and selector that make each setting, the highest first. None has them all."""
         if (ranked := self._ranked.get((key, selector, order))) is None:
             ranked = self._ranked[key, selector, order] = defaultdict(list)
@@ -430,9 +386,7 @@ class Rivalry:
         """Return the place of the policies that are certain to select every proxy to which an entry can apply."""
         candidates = self._index.selectors.get(None, {}) | self._index.selectors.get(element.term, {})
         spend(len(candidates))
-        return self._place(
-            {selector for selector, policy in candidates.items() if _includes(policy, element)}
-        )
+        return self._place({selector for selector, policy in candidates.items() if includes(policy, element)})
 
     def _place(self, selectors: set[bytes], group: Group | None = None, at: Endpoint | None = None) -> _Place:
         """Return the one place for some selectors and for the binding policies of a group's endpoint or whole proxy."""
@@ -443,12 +397,6 @@ class Rivalry:
         return self._places.setdefault(key, _Place(selectors, (group.bindings, at)))
 
     # --- the proxies of a policy ---
-
-    def _selected_by(self, policy: Resource) -> _Selected:
-        selector = selector_key(item_of(policy))
-        if selector not in self._selected:
-            self._selected[selector] = _Selected({}, self._population.candidates(policy))
-        return self._selected[selector]
 
     def _examine(self, policy: Resource, selected: _Selected) -> Iterator[tuple[_Layout, Cohort]]:
         """Add each further group that a policy selects to its cohort, and yield the group as a cohort of its own."""
@@ -540,20 +488,26 @@ class Rivalry:
                 )
 
 
+def differs(own: Element, winner: Element, setting: str) -> bool:
+    """Return whether a setting of the overridden policy entry `own` would behave differently from that of `winner`."""
+    # A route of another kind wins without having the setting.
+    value = winner.settings.get(setting)
+    if own.settings[setting] != value:
+        return True
+    # Unlike the default policy's 0s, a user's 0s also lifts the per-try timeout of a default MeshRetry.
+    meta = winner.policy.meta
+    is_request_timeout = own.field == "to" and setting == "http.requestTimeout"
+    return is_request_timeout and is_initial_timeout(meta.kind, meta.mesh, meta.display_name, value)
+
+
+def _as_http(traffic: Traffic) -> Traffic:
+    """Return the key under which the index of MeshTCPRoutes has the MeshHTTPRoutes for some traffic."""
+    return traffic._replace(scope=("http",))
+
+
 def _spiffe_id(match: Match) -> str:
     """Return the SPIFFE ID or prefix of a client matcher; "" if it has none."""
     return str((match.get("spiffeID") or {}).get("value", ""))
-
-
-def _includes(policy: Item, element: Element) -> bool:
-    """Return whether `policy` is certain to select every proxy to which the policy entry `element` can apply."""
-    meta = policy.meta
-    own = element.policy.meta
-    if meta.origin is Origin.ZONE and meta.role is not Role.PRODUCER and meta.zone != own.zone:
-        return False
-    if meta.role in (Role.CONSUMER, Role.WORKLOAD_OWNER) and meta.namespace != own.namespace:
-        return False
-    return target_of(policy) == element.entry.top or selects_all(policy, element.proxy_type)
 
 
 def _is_overruled(element: Element, place: _Place) -> bool:

@@ -2,16 +2,10 @@
 
 from collections.abc import Iterable, Iterator
 
-from mesh.analysis.status.elements import (
-    Element,
-    differs,
-    elements_of,
-    inbound_order,
-    listed_order,
-    outbound_order,
-)
+from mesh.analysis.status.overrides import differs
 from mesh.features import Feature
 from mesh.kinds.mesh import MESH, Mesh
+from mesh.policy.elements import Element, Traffic, elements_of, rivals_for, traffic_of
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.initial import initial_kinds, is_default_policy
 from mesh.policy.matching.proxy import same_zone
@@ -58,11 +52,9 @@ def _loses(own: Element, initial: Element, has_tags: bool) -> bool:
     """Return whether an entry of an initial policy overrides a setting of a user's entry with another value."""
     if own.field != initial.field or own.scope or not _share_proxies(own, initial):
         return False
-    order = outbound_order if own.field == "to" else inbound_order
-    is_outranked = order(initial) > order(own)
-    target = own.entry.target
-    if has_tags and own.field == "to" and target["kind"] == "MeshService" and not target.get("labels"):
-        is_outranked |= listed_order(initial) > listed_order(own)
+    by_tag = [traffic for traffic in traffic_of(NoResources(), own) if has_tags and traffic.field == "tag"]
+    orders = (rivals_for(traffic).order for traffic in (Traffic(own.field), *by_tag))
+    is_outranked = any(order(initial) > order(own) for order in orders)
     shared = own.settings.keys() & initial.settings.keys()
     return is_outranked and any(differs(own, initial, setting) for setting in shared)
 

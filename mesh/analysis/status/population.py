@@ -16,6 +16,7 @@ from mesh.documents.plain_values import plain
 from mesh.indexes import ANY_PROXY, target_term
 from mesh.kinds.mesh import MESH
 from mesh.policy.binding import binding_policies
+from mesh.policy.elements import Callee
 from mesh.policy.matching.destination import Destination, may_be_tag, resolve_backend, resolve_outbound
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import Bindings, Selection, consider
@@ -24,9 +25,6 @@ from mesh.proxies.selection import is_redirected
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, Resource
-
-type Callee = str | tuple[str, str, str]
-"""A value of `kuma.io/service`, or the key of a MeshService, MeshExternalService or MeshMultiZoneService."""
 
 
 class Group:

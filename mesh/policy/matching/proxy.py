@@ -5,7 +5,7 @@ listener of the builtin gateway that the proxy serves. Policies are matched for 
 tags.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from dataclasses import replace as changed
 from functools import lru_cache
@@ -181,16 +181,15 @@ def gateway_for(reader: Reader, proxy: Meta, tags: Mapping[str, str]) -> Item | 
     best: tuple[int, Item] | None = None
     for stored in sorted(MESH_GATEWAY.list(reader, proxy.mesh), key=lambda stored: stored.name):
         gateway = item_of(stored)
-        if not same_zone(gateway.meta, proxy):
-            continue
-        weight = _selector_weight(gateway.spec.get("selectors") or (), tags)
+        weight = gateway_weight(gateway, proxy, tags)
         if weight is not None and (best is None or weight > best[0]):
             best = (weight, gateway)
     return best[1] if best else None
 
 
-def _selector_weight(selectors: Sequence[Mapping[str, Any]], tags: Mapping[str, str]) -> int | None:
-    """Return the number of tags in the most specific selector that matches, or None if none matches."""
+def gateway_weight(gateway: Item, proxy: Meta, tags: Mapping[str, str]) -> int | None:
+    """Return the number of tags in a MeshGateway's most specific selector that matches a proxy; None if none does."""
+    selectors = (gateway.spec.get("selectors") or ()) if same_zone(gateway.meta, proxy) else ()
     weights = [len(match) for selector in selectors if has_tags(match := selector.get("match") or {}, tags)]
     return max(weights, default=None)
 

@@ -5,7 +5,7 @@ the proxy (its labels, its tags, and its name if a policy mentions it), so many 
 `MatchedPolicies.key` identifies it, and all proxies with that key share whatever is computed from it.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -55,18 +55,11 @@ class MatchedPolicies:
     Attributes:
         policies: All policies that select the proxy. Their `to` lists and top-level `default`s apply to all of it.
         by_endpoint: The policies that select each inbound or listener. Endpoints without any are omitted.
-        verdicts: The policies that do not select the proxy, each with the reason.
     """
 
     kind: str
     policies: tuple[Item, ...] = ()
     by_endpoint: dict[Endpoint, tuple[Item, ...]] = field(default_factory=dict)
-    verdicts: tuple[tuple[Meta, Selection], ...] = ()
-
-    @property
-    def not_selected(self) -> list[tuple[Meta, str]]:
-        """The policies that do not apply to the proxy, each with the reason as text."""
-        return [(meta, verdict.reason) for meta, verdict in self.verdicts]
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -166,20 +159,25 @@ def match_policies(
     """
     chosen: list[Item] = []
     by_endpoint: dict[Endpoint, list[Item]] = {}
-    passed: list[tuple[Meta, Selection]] = []
-    binding = binding_policies(reader, proxy.meta.mesh) if policies and kind in BINDABLE_KINDS else ()
-    bindings = Bindings(reader, proxy, binding, shadow=shadow)
-    for policy in policies:
-        verdict = bindings.restrict(policy.meta, consider(reader, policy, proxy, shadow=shadow))
+    for policy, verdict in selections(reader, proxy, kind, policies, shadow=shadow):
         if not verdict.selected:
-            passed.append((policy.meta, verdict))
             continue
         chosen.append(policy)
         spend(len(verdict.endpoints))
         for endpoint in verdict.endpoints:
             by_endpoint.setdefault(endpoint, []).append(policy)
     per_endpoint = {e: tuple(by_endpoint[e]) for e in proxy.endpoints if e in by_endpoint}
-    return MatchedPolicies(kind, tuple(chosen), per_endpoint, tuple(passed))
+    return MatchedPolicies(kind, tuple(chosen), per_endpoint)
+
+
+def selections(
+    reader: Reader, proxy: Proxy, kind: str, policies: Sequence[Item], *, shadow: bool = False
+) -> Iterator[tuple[Item, Selection]]:
+    """Yield each of some policies of one kind with the endpoints at which it is in force, or the reason why not."""
+    binding = binding_policies(reader, proxy.meta.mesh) if policies and kind in BINDABLE_KINDS else ()
+    bindings = Bindings(reader, proxy, binding, shadow=shadow)
+    for policy in policies:
+        yield policy, bindings.restrict(policy.meta, consider(reader, policy, proxy, shadow=shadow))
 
 
 def consider(reader: Reader, policy: Item, proxy: Proxy, *, shadow: bool = False) -> Selection:

@@ -16,9 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.policy.merging.outbound import outbound_entries
-from mesh.policy.precedence import sort_outbound
-from mesh.policy.values import Item
+from mesh.policy.elements import elements_of
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -59,19 +57,14 @@ def parts_of(resource: Resource) -> list[Part]:
     return parts or [Part(resource.key)]
 
 
-def ordered_parts(view: View, policies: Iterable[Item]) -> list[Part]:
-    """Return the entries of policies by ascending priority. `to` entries are also ordered by their targets."""
-    ordered: list[Part] = []
-    outbound: list[Item] = []
-    for policy in policies:
-        stored = view.get(*policy.meta.key)
-        assert stored is not None, "policies come from the view"
-        ordered += [part for part in parts_of(stored) if part.field != "to"]
-        outbound.append(policy)
-    entries = sort_outbound(outbound_entries(outbound))
-    return ordered + [
-        Part(ResourceKey(*entry.source.meta.key), "to", entry.source.rule_index) for entry in entries
-    ]
+def ordered_parts(view: View, policies: Sequence[Resource]) -> list[Part]:
+    """Return the entries of policies, which are given by ascending priority. `to` entries come last, by their ranks."""
+    elements = (
+        element for policy in policies for element in elements_of(view, policy) if element.field == "to"
+    )
+    ranks = {(element.policy.meta.key, element.rule): element.outbound_rank for element in elements}
+    parts = (part for policy in policies for part in parts_of(policy))
+    return sorted(parts, key=lambda part: ranks.get((part.key, part.rule), ()))
 
 
 def without(view: View, parts: Iterable[Part]) -> list[Change]:

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from mesh.policy.matching.proxy import Proxy
-from mesh.policy.values import Item
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -109,9 +108,9 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
     )
 
 
-def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed:
+def _policy_causes(view: View, probe: Probe, selected: Sequence[Resource]) -> Needed:
     """Find the policies that determine the value. Those for other proxies rarely do, so they are removed first."""
-    mine = {policy.meta.key for policy in selected}
+    mine = {policy.key for policy in selected}
     mesh = str(probe.plan.args[0])
     parts = [
         Part(policy.key)

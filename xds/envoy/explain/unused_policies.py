@@ -6,18 +6,17 @@ specific policy with another value; and otherwise, that the policy does not set 
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from mesh.policy.binding import binding_policies
+from mesh.kinds.base import required
+from mesh.policy.elements import Element, Traffic, elements_of, rivals_for, traffic_of
 from mesh.policy.matching.destination import REAL_KINDS, describe_ref, resolve
-from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
-from mesh.policy.matching.targetref import Bindings, Selection, consider, ordered_policies
-from mesh.policy.merging.inbound import FROM_AS_RULES
+from mesh.policy.matching.proxy import Proxy, item_of
+from mesh.policy.matching.targetref import Selection, consider, ordered_policies, selections
 from mesh.policy.metadata import with_section
-from mesh.policy.values import Item, elements, target_of
+from mesh.policy.values import target_of
 from mesh.registry import POLICY_KINDS
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
 from xds.envoy.explain.dependencies import path_to, queries_below
@@ -25,8 +24,6 @@ from xds.envoy.limits import OVERRIDES_CHECKED_MAX, PASSED_OVER_MAX
 from xds.model.inbound import Inbound
 from xds.model.inputs import policy_sets
 
-_ABOUT_OUTBOUND = "only has `to`, which applies to outgoing traffic"
-_ABOUT_INBOUND = "only applies to incoming traffic"
 NOT_SET = "applies, but does not set this value"
 _UNCHECKED = "was not examined: too many policy entries of its kind apply to this traffic"
 _SAME = "sets the value that is already the default"
@@ -44,42 +41,34 @@ class PassedOver(NamedTuple):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class ServedTraffic:
-    """The inbound or the destinations whose traffic an Envoy resource carries. All are empty for a proxy-wide one.
+class _Served(NamedTuple):
+    """The traffic that an Envoy resource carries. Both parts are empty for a proxy-wide one.
 
     Attributes:
-        endpoint: The inbound's address and port.
-        destinations: (KRI, section name) for each MeshService, MeshExternalService and MeshMultiZoneService.
-        services: The `kuma.io/service` values of tag-based destinations.
+        inbound: The inbound's address and port.
+        outbound: The traffic of all policy entries that cover one of its destinations.
     """
 
-    endpoint: tuple[str, int] | None = None
-    destinations: frozenset[tuple[str, str]] = frozenset()
-    services: frozenset[str] = frozenset()
-
-    @property
-    def outbound(self) -> bool:
-        return bool(self.destinations or self.services)
+    inbound: tuple[str, int] | None = None
+    outbound: frozenset[Traffic] = frozenset()
 
 
-def served_traffic(probe: Probe) -> ServedTraffic:
+def _served_by(probe: Probe) -> _Served:
     """Return the inbound or destinations that the probed Envoy resource serves, as inferred from its derivations."""
     probe.restore()
     path = path_to(probe.engine, probe.plan, probe.type_url, probe.name)
     if path is None:
-        return ServedTraffic()
+        return _Served()
     for argument in path[-1].args:
         if isinstance(argument, Inbound):
-            return ServedTraffic(endpoint=(argument.facts.address, argument.facts.port))
-    destinations, services = set(), set()
-    if path[-2] != probe.plan:
-        for query in queries_below(probe.engine, path[-2:]):
-            if query.derivation is policy_sets.destination_configs:
-                destinations.add((str(query.args[1]), str(query.args[2])))
-            elif query.derivation is policy_sets.service_configs:
-                services.add(str(query.args[1]))
-    return ServedTraffic(None, frozenset(destinations), frozenset(services))
+            return _Served(inbound=(argument.facts.address, argument.facts.port))
+    calls = []
+    for query in queries_below(probe.engine, path[-2:]) if path[-2] != probe.plan else ():
+        if query.derivation is policy_sets.destination_configs:
+            calls.append(Traffic("to", with_section(str(query.args[1]), str(query.args[2]))))
+        elif query.derivation is policy_sets.service_configs:
+            calls.append(Traffic("tag", str(query.args[1])))
+    return _Served(outbound=frozenset(wider for call in calls for wider in rivals_for(call).traffic))
 
 
 class Verdicts(NamedTuple):
@@ -90,22 +79,22 @@ class Verdicts(NamedTuple):
         passed: The others, each with the reason.
     """
 
-    chosen: tuple[tuple[Item, Selection], ...]
+    chosen: tuple[tuple[Resource, Selection], ...]
     passed: tuple[PassedOver, ...]
 
 
 def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
     """Return the policies that select a proxy, and the reasons why the others do not."""
-    chosen: list[tuple[Item, Selection]] = []
+    chosen: list[tuple[Resource, Selection]] = []
     passed: list[PassedOver] = []
-    bindings = Bindings(view, proxy, binding_policies(view, proxy.meta.mesh), shadow=shadow)
-    for kind in POLICY_KINDS.values():
-        for policy in ordered_policies(view, kind.name, proxy.meta.mesh):
-            verdict = bindings.restrict(policy.meta, consider(view, policy, proxy, shadow=shadow))
+    for kind in POLICY_KINDS:
+        policies = ordered_policies(view, kind, proxy.meta.mesh)
+        for policy, verdict in selections(view, proxy, kind, policies, shadow=shadow):
+            stored = required(view.get(*policy.meta.key))
             if verdict.selected:
-                chosen.append((policy, verdict))
+                chosen.append((stored, verdict))
             else:
-                passed.append(PassedOver(_stored(view, policy), "", verdict.reason))
+                passed.append(PassedOver(stored, "", verdict.reason))
     passed += _policies_in_other_meshes(view, proxy)
     return Verdicts(tuple(chosen), tuple(passed[:PASSED_OVER_MAX]))
 
@@ -124,102 +113,69 @@ def _policies_in_other_meshes(view: View, proxy: Proxy) -> Iterator[PassedOver]:
                 yield PassedOver(stored, "", reason)
 
 
-def _stored(view: View, policy: Item) -> Resource:
-    resource = view.get(*policy.meta.key)
-    assert resource is not None, "policies come from the view"
-    return resource
-
-
 def find_unused(
-    view: View, probe: Probe, proxy: Proxy, chosen: Sequence[tuple[Item, Selection]], causes: Iterable[Part]
+    view: View,
+    probe: Probe,
+    proxy: Proxy,
+    chosen: Sequence[tuple[Resource, Selection]],
+    causes: Iterable[Part],
 ) -> list[PassedOver]:
     """Return the policies that select the proxy but have no effect on the value of the probe, with the reasons."""
-    place = served_traffic(probe)
+    served = _served_by(probe)
     used = set(causes)
     unused: list[PassedOver] = []
-    candidates: list[tuple[Resource, Part]] = []
+    candidates: dict[Part, Resource] = {}
     for policy, verdict in chosen:
-        stored = _stored(view, policy)
-        whole = _policy_mismatch(policy, verdict, place)
-        parts = [part for part in parts_of(stored) if part not in used]
-        if whole and len(parts) == len(parts_of(stored)):
-            unused.append(PassedOver(stored, "", whole))
+        elements = {element.rule: element for element in elements_of(view, policy)}
+        parts = parts_of(policy)
+        if used.isdisjoint(parts) and (reason := _policy_mismatch(elements.values(), verdict, served)):
+            unused.append(PassedOver(policy, "", reason))
             continue
-        for part in parts:
-            reason = _entry_mismatch(view, policy, part, place)
-            if part.field == "to" and not POLICY_KINDS[policy.meta.kind].has_to_for(proxy.gateway):
-                reason = "only applies to builtin gateways"
-            if reason:
-                unused.append(PassedOver(stored, part.rule, reason))
+        for part in (part for part in parts if part not in used):
+            if part.field and (reason := _entry_mismatch(view, elements.get(part.rule), proxy, served)):
+                unused.append(PassedOver(policy, part.rule, reason))
             else:
-                candidates.append((stored, part))
-    order = {part: at for at, part in enumerate(ordered_parts(view, [policy for policy, _ in chosen]))}
-    candidates.sort(key=lambda candidate: order.get(candidate[1], 0))
-    return unused + list(_overridden(probe, candidates, used))
+                candidates[part] = policy
+    ordered = ordered_parts(view, [policy for policy, _ in chosen])
+    return [
+        *unused,
+        *_overridden(probe, [(candidates[part], part) for part in ordered if part in candidates], used),
+    ]
 
 
-def _policy_mismatch(policy: Item, verdict: Selection, place: ServedTraffic) -> str:
+def _policy_mismatch(elements: Iterable[Element], verdict: Selection, served: _Served) -> str:
     """The reason why a whole policy does not apply to the traffic; "" if it does."""
-    kind = POLICY_KINDS[policy.meta.kind]
-    inward = any(elements(policy, field) for field in ("from", "rules"))
-    outward = bool(elements(policy, "to"))
-    if kind.single:
+    fields = {element.field for element in elements}
+    if fields == {"default"}:
         return ""
-    if place.endpoint is not None:
-        if outward and not inward:
-            return _ABOUT_OUTBOUND
-        if place.endpoint not in {endpoint.socket for endpoint in verdict.endpoints}:
-            return f"selects {_inbounds(verdict.endpoints)}, not this one"
-    if place.outbound and inward and not outward:
-        return _ABOUT_INBOUND
-    return ""
+    if served.inbound and fields == {"to"}:
+        return "only has `to`, which applies to outgoing traffic"
+    if served.inbound and served.inbound not in {endpoint.socket for endpoint in verdict.endpoints}:
+        names = ", ".join(endpoint.section for endpoint in verdict.endpoints)
+        return f"selects {f'the inbounds {names}' if names else 'no inbound'}, not this one"
+    return "only applies to incoming traffic" if served.outbound and fields and "to" not in fields else ""
 
 
-def _inbounds(endpoints: Sequence[Endpoint]) -> str:
-    names = ", ".join(endpoint.section for endpoint in endpoints)
-    return f"the inbounds {names}" if names else "no inbound"
-
-
-def _entry_mismatch(view: View, policy: Item, part: Part, place: ServedTraffic) -> str:
-    """The reason why one element does not apply to the traffic; "" if it does."""
-    if part.field == "to":
-        if place.endpoint is not None:
-            return "applies to outgoing traffic"
-        return _target_mismatch(view, policy, elements(policy, "to")[part.index]["targetRef"], place)
-    if part.field and place.outbound:
-        return "applies to incoming traffic"
-    ignored = part.field == "from_" and policy.spec.get("rules") and policy.meta.kind in FROM_AS_RULES
-    return "`from` is ignored because the policy has `rules`" if ignored else ""
-
-
-def _target_mismatch(view: View, policy: Item, target: Any, place: ServedTraffic) -> str:
-    if target["kind"] in REAL_KINDS:
-        resolved = resolve(view, policy.meta, target)
-        if not resolved and not _names_service(target, place):
-            return f"targets {_shown(target)}, which does not exist"
-        wanted = {resolved_target.kri for resolved_target in resolved}
-        if place.outbound and target["kind"] != "MeshHTTPRoute" and not _meets(wanted, place, target):
-            return f"targets {_shown(target)}, another destination"
-    elif target["kind"] == "MeshServiceSubset" and place.outbound and not _names_service(target, place):
-        return f"targets {_shown(target)}, another destination"
-    return ""
-
-
-def _meets(wanted: set[str], place: ServedTraffic, target: Any) -> bool:
-    """Return whether a targetRef covers the served destination: by port, as a whole, or by its service tag."""
-    own = {with_section(kri, section) for kri, section in place.destinations}
-    own |= {with_section(kri, "") for kri, _ in place.destinations}
-    return bool(wanted & own) or _names_service(target, place)
-
-
-def _names_service(target: Any, place: ServedTraffic) -> bool:
-    name = target.get("name") or (target.get("tags") or {}).get(SERVICE_TAG)
-    return name in place.services
-
-
-def _shown(target: Any) -> str:
-    section = f" section {target['sectionName']!r}" if target.get("sectionName") else ""
-    return describe_ref(target) + section
+def _entry_mismatch(view: View, element: Element | None, proxy: Proxy, served: _Served) -> str:
+    """The reason why an entry does not apply to the traffic; "" if it does. An ignored one has no element."""
+    if element is None or element.field != "to":
+        if served.outbound:
+            return "applies to incoming traffic"
+        return "" if element else "`from` is ignored because the policy has `rules`"
+    meta, target = element.policy.meta, element.entry.target
+    if not POLICY_KINDS[meta.kind].has_to_for(proxy.gateway):
+        return "only applies to builtin gateways"
+    if served.inbound:
+        return "applies to outgoing traffic"
+    if target["kind"] not in REAL_KINDS or not served.outbound.isdisjoint(traffic_of(view, element)):
+        return ""
+    shown = describe_ref(target) + (
+        f" section {target['sectionName']!r}" if target.get("sectionName") else ""
+    )
+    if not resolve(view, meta, target):
+        return f"targets {shown}, which does not exist"
+    is_other = served.outbound and target["kind"] != "MeshHTTPRoute"
+    return f"targets {shown}, another destination" if is_other else ""
 
 
 def _overridden(

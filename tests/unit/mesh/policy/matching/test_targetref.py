@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from mesh.policy.matching.targetref import MatchedPolicies, matched
+from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.policy.matching.targetref import MatchedPolicies, matched, ordered_policies, selections
 from mesh.resource import Resource
 from tests.support.mesh.policy.resources import Recorder, one, policy
 
@@ -37,6 +38,13 @@ def _timeout(top: dict[str, Any] | None, name: str = "t", **labels: str) -> Reso
 
 def _match(dataplane: Resource, *resources: Resource, shadow: bool = False) -> MatchedPolicies:
     return matched(Recorder([dataplane, *resources]), dataplane, "MeshTimeout", shadow=shadow)
+
+
+def _reasons(dataplane: Resource, *resources: Resource) -> list[str]:
+    reader = Recorder([dataplane, *resources])
+    policies = ordered_policies(reader, "MeshTimeout", "default")
+    verdicts = selections(reader, proxy_of(reader, item_of(dataplane)), "MeshTimeout", policies)
+    return [verdict.reason for _, verdict in verdicts if not verdict.selected]
 
 
 @pytest.mark.parametrize(
@@ -92,7 +100,7 @@ def test_a_policy_that_does_not_select_the_proxy_is_listed_with_the_reason(
 ) -> None:
     found = _match(WEB, _timeout(top, **labels))
     assert found.policies == ()
-    assert [text for _, text in found.not_selected] == [reason]
+    assert _reasons(WEB, _timeout(top, **labels)) == [reason]
 
 
 def test_a_dataplane_name_matches_only_in_the_zone_where_the_policy_was_created() -> None:
@@ -115,7 +123,7 @@ def test_a_consumer_policy_applies_only_in_its_own_namespace() -> None:
         {**consumer.labels, "k8s.kuma.io/namespace": "shop"},
         consumer.spec,
     )
-    assert _match(WEB, consumer).not_selected[0][1] == "applies in its own namespace 'shop' only"
+    assert _reasons(WEB, consumer)[0] == "applies in its own namespace 'shop' only"
 
 
 def test_shadow_policies_match_a_proxy_when_explicitly_included() -> None:
@@ -145,8 +153,8 @@ def test_a_policy_targeting_a_route_selects_the_proxies_of_that_route() -> None:
     )
     found = _match(WEB, route, _timeout({"kind": "MeshHTTPRoute", "name": "r"}))
     assert [endpoint.section for endpoint in found.by_endpoint] == ["81"]
-    elsewhere = _match(KONG, route, _timeout({"kind": "MeshHTTPRoute", "name": "r"}))
-    assert "its MeshHTTPRoute selects proxies with tags" in elsewhere.not_selected[0][1]
+    elsewhere = _reasons(KONG, route, _timeout({"kind": "MeshHTTPRoute", "name": "r"}))
+    assert "its MeshHTTPRoute selects proxies with tags" in elsewhere[0]
 
 
 GATEWAY = one(
@@ -172,19 +180,19 @@ EDGE = one(
 
 
 def test_listeners_of_a_gateway_are_selected_by_their_tags() -> None:
-    found = _match(
-        EDGE,
+    resources = [
         GATEWAY,
         _timeout({"kind": "MeshGateway", "name": "edge"}, "whole"),
         _timeout({"kind": "MeshGateway", "name": "edge", "tags": {"listener": "b"}}, "one"),
         _timeout({"kind": "MeshGateway", "name": "edge", "tags": {"listener": "x"}}, "none"),
         _timeout({"kind": "MeshSubset", "tags": {"tier": "front", "listener": "c"}}, "tagged"),
-    )
+    ]
+    found = _match(EDGE, *resources)
     by_socket = {port: [item.meta.name for item in found] for (_, port), found in found.by_socket().items()}
     assert by_socket == {80: ["whole", "one"], 81: ["tagged", "whole"]}
     by_hostname = {e.hostname: found.endpoint_key(e) for e in found.by_endpoint}
     assert by_hostname == {"a.example": ("whole",), "b.example": ("whole", "one"), "*": ("tagged", "whole")}
-    assert [reason for _, reason in found.not_selected] == ["selects listeners with tags listener=x"]
+    assert _reasons(EDGE, *resources) == ["selects listeners with tags listener=x"]
 
 
 def test_a_gateway_proxy_without_a_meshgateway_matches_policies_but_has_no_listeners() -> None:

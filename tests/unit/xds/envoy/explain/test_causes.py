@@ -7,7 +7,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.builders import mesh, policy
-from mesh.policy.matching.proxy import item_of
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, probe, timeout, world
 from tests.support.xds.envoy.worlds import resource
 from xds.envoy.explain.causes import find_needed, ordered_parts, parts_of
@@ -58,8 +57,8 @@ def test_a_policy_is_split_into_one_part_per_rule() -> None:
 
 def test_to_entries_are_ordered_by_their_target() -> None:
     view = world(timeout("a", (TO_MESH, "1s")), timeout("z", (TO_API, "2s")))
-    items = [item_of(each) for each in view.list("MeshTimeout", "default")]
-    assert [part.key.name for part in ordered_parts(view, items)] == ["a", "z"]
+    policies = view.list("MeshTimeout", "default")
+    assert [part.key.name for part in ordered_parts(view, policies)] == ["a", "z"]
 
 
 def test_evaluating_without_a_rule_does_not_affect_later_evaluations() -> None:

@@ -106,7 +106,7 @@ def test_each_policy_is_listed_once_as_selected_or_skipped() -> None:
     web = view.get("Dataplane", "default", "web")
     assert web is not None
     decided = verdicts(view, proxy_of(view, item_of(web)))
-    assert [item.meta.name for item, _ in decided.chosen] == ["all"]
+    assert [policy.name for policy, _ in decided.chosen] == ["all"]
     assert [each.policy.name for each in decided.passed] == ["other"]
 
 
