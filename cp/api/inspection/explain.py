@@ -11,7 +11,7 @@ which policies do not apply. `?at=` explains a past state.
 import asyncio
 import contextlib
 import difflib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -41,7 +41,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh_api.inspection import EXPLAIN_PROXY, Explanation
 from raftmesh_base.json_types import Json
-from raftstore.types import Commit
+from raftstore.types import Event
 from xds.config_source import NodeInfo
 from xds.engine import DerivationFailed, Engine, Query
 from xds.envoy.explain.causes import Probe
@@ -60,6 +60,25 @@ EXPLANATIONS_AT_ONCE = 1
 EXPLANATIONS_WAITING_MAX = 8
 
 
+class _Commits:
+    """The retained commits. Each is searched only once, although it may have written a thousand of the policies."""
+
+    def __init__(self, history: History) -> None:
+        self._by_index = {entry.commit.index: entry.commit for entry in history.newest_first()}
+        self._by_key: dict[int, dict[tuple[str, str, str], Event]] = {}
+
+    def events_at(self, index: int) -> Sequence[Event]:
+        commit = self._by_index.get(index)
+        return commit.events if commit else ()
+
+    def event_of(self, resource: Resource) -> Event | None:
+        """Return the event that wrote a resource, if it is retained."""
+        index = resource.version
+        if index not in self._by_key:
+            self._by_key[index] = {event.key: event for event in reversed(self.events_at(index))}
+        return self._by_key[index].get(resource.key)
+
+
 @dataclass(frozen=True, slots=True)
 class _ExplainRequest:
     """A parsed `_explain` request, with the view and the commits needed to answer it."""
@@ -72,7 +91,7 @@ class _ExplainRequest:
     path: Path
     shadow: bool
     past: Sequence[Undone]
-    commits: Mapping[int, Commit]
+    commits: _Commits
     redact: Scrub | None
 
 
@@ -167,7 +186,7 @@ def _question(request: web.Request, context: Context, view: View, redact: Scrub 
         restrict_outbound=config.defaults.restrict_outbound,
         log_dirs=config.defaults.access_log_dirs,
     )
-    past = _past(context.live.history, view)
+    past = _past(context.live.history, view) if query.get("resource") else []
     return _ExplainRequest(
         view,
         plan_of(node)(mesh, name, client),
@@ -177,7 +196,7 @@ def _question(request: web.Request, context: Context, view: View, redact: Scrub 
         _path(query.get("path", "")),
         shadow,
         past,
-        {entry.commit.index: entry.commit for entry in context.live.history.newest_first()},
+        _Commits(context.live.history),
         redact,
     )
 
@@ -269,7 +288,7 @@ def _likely_type(question: _ExplainRequest) -> str:
     return ordered[0]
 
 
-def _why(found: Why, commits: Mapping[int, Commit]) -> Json:
+def _why(found: Why, commits: _Commits) -> Json:
     return {
         "path": pointer(found.path),
         "present": found.value is not ABSENT,
@@ -277,7 +296,7 @@ def _why(found: Why, commits: Mapping[int, Commit]) -> Json:
         "since": {
             "index": found.since.index,
             "exact": found.since.exact,
-            "events": _events(commits.get(found.since.index)) if found.since.exact else [],
+            "events": list(map(_event, commits.events_at(found.since.index))) if found.since.exact else [],
         },
         "from": [_cause(cause, commits, whole=not found.path) for cause in found.causes],
         "complete": found.complete,
@@ -286,7 +305,7 @@ def _why(found: Why, commits: Mapping[int, Commit]) -> Json:
     }
 
 
-def _cause(cause: Cause, commits: Mapping[int, Commit], *, whole: bool) -> Json:
+def _cause(cause: Cause, commits: _Commits, *, whole: bool) -> Json:
     body = _resource(cause.resource, commits) | {"rules": list(cause.rules)}
     if whole:
         return body | {"changes": list(cause.paths), "needed": cause.without is ABSENT}
@@ -297,26 +316,21 @@ def _value(value: Any) -> Any:
     return None if value is ABSENT else value
 
 
-def _resource(resource: Resource, commits: Mapping[int, Commit]) -> Json:
+def _resource(resource: Resource, commits: _Commits) -> Json:
     """A resource, the index that wrote it, and the event if it is retained."""
-    commit = commits.get(resource.version)
-    events = [event for event in _events(commit) if _is_of(event, resource)]
+    event = commits.event_of(resource)
     return {
         "type": resource.kind,
         "mesh": resource.mesh,
         "name": resource.name,
         "index": resource.version,
         "modificationTime": rfc3339(resource.modified_ms),
-        "event": events[0] if events else None,
+        "event": _event(event) if event else None,
     }
 
 
-def _is_of(event: Json, resource: Resource) -> bool:
-    return (event["type"], event["mesh"], event["name"]) == resource.key
-
-
-def _events(commit: Commit | None) -> list[Json]:
-    return [] if commit is None else [event_body(event, with_resource=False) for event in commit.events]
+def _event(event: Event) -> Json:
+    return event_body(event, with_resource=False)
 
 
 def _passed(passed: PassedOver) -> Json:

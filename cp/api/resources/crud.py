@@ -5,6 +5,7 @@ write conditional; the condition is checked when the write is applied.
 """
 
 import secrets
+from itertools import chain
 
 from aiohttp import web
 
@@ -208,7 +209,7 @@ def find_by_kri(view: View, text: str) -> Resource | None:
         raise Problem(400, "Bad Request", f'bad request: no kind has the short name "{kri.short}"')
     mesh = kri.mesh if kind.scope == "mesh" else ""
     exact = view.get(kind.name, mesh, kri.name)
-    for resource in ([exact] if exact else []) + list(view.list(kind.name, mesh)):
+    for resource in chain([exact] if exact else [], view.list(kind.name, mesh)):
         # Resources written before labels were computed have no zone label: they belong to this zone.
         if (resource.display_name, resource.namespace) == (kri.name, kri.namespace) and resource.zone in (
             "",

@@ -1,6 +1,7 @@
 """`raftmesh status`: the control plane, its zones and meshes, and what is broken, on one screen."""
 
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -38,7 +39,7 @@ def status(output: str, connection: Connection) -> int:
         "hasQuorum": cluster.has_quorum,
         "replicas": {"connected": sum(member.connected for member in members), "total": len(members)},
         "zoneLinks": {"connected": sum(link.connected for link in links), "total": len(links)},
-        "meshes": [_mesh(mesh, topology) for mesh in topology.meshes],
+        "meshes": mesh_summaries(topology),
         "problems": msgspec.to_builtins(problems),
     }
     if output != "text":
@@ -49,18 +50,25 @@ def status(output: str, connection: Connection) -> int:
     return int(has_errors or not cluster.has_quorum)
 
 
-def _mesh(mesh: MeshSummary, topology: MeshTopology) -> Document:
-    proxies = [proxy for proxy in topology.proxies if proxy.mesh == mesh.name]
-    services = [service for service in topology.services if service.mesh == mesh.name]
-    connected = sum(proxy.status not in ("offline", "unknown") for proxy in proxies)
-    unknown = sum(proxy.status == "unknown" for proxy in proxies)
+def mesh_summaries(topology: MeshTopology) -> list[Document]:
+    """Return the mTLS mode and the numbers of proxies, services and policies of each mesh."""
+    services = Counter(service.mesh for service in topology.services)
+    statuses: dict[str, list[str]] = defaultdict(list)
+    for proxy in topology.proxies:
+        statuses[proxy.mesh].append(proxy.status)
+    return [_mesh(mesh, statuses[mesh.name], services[mesh.name]) for mesh in topology.meshes]
+
+
+def _mesh(mesh: MeshSummary, proxy_statuses: Sequence[str], services: int) -> Document:
+    connected = sum(status not in ("offline", "unknown") for status in proxy_statuses)
+    unknown = proxy_statuses.count("unknown")
     mode = " (permissive)" if mesh.permissive else ""
     return {
         "name": mesh.name,
         "mtls": mesh.issuer + mode if mesh.issuer else "off",
-        "proxies": {"connected": connected, "total": len(proxies)}
+        "proxies": {"connected": connected, "total": len(proxy_statuses)}
         | ({"unknown": unknown} if unknown else {}),
-        "services": len(services),
+        "services": services,
         "policies": sum(
             count for kind, count in mesh.resources.items() if kind in KINDS and KINDS[kind].is_policy
         ),

@@ -2,9 +2,12 @@
 
 import asyncio
 from typing import Any
+from unittest import mock
 
 import pytest
 
+from chaos.builders import mesh_timeout
+from cp.api.inspection import explain
 from cp.api.inspection.explain import EXPLANATIONS_WAITING_MAX, Queue
 from cp.http_errors import Problem
 from tests.support.cp.api.inspection.explain import CLUSTER, put_timeout, with_web
@@ -153,3 +156,13 @@ async def test_a_misspelled_resource_name_gets_a_suggestion(api: Api) -> None:
 async def test_explain_returns_404_for_an_unknown_mesh_or_dataplane(api: Api, path: str) -> None:
     await with_web(api)
     assert (await api.get(path)).status == 404
+
+
+async def test_the_overview_encodes_one_event_for_each_policy(api: Api) -> None:
+    await with_web(api)
+    written = await api.call("POST", "/transactions", [mesh_timeout(f"p{number}") for number in range(20)])
+    assert written.status == 200, written.text
+    with mock.patch.object(explain, "event_body", wraps=explain.event_body) as encoded:
+        policies = (await api.get(PATH)).json["from"]
+    assert [policy["event"]["name"] for policy in policies] == [policy["name"] for policy in policies]
+    assert encoded.call_count == len(policies) >= 20
