@@ -7,7 +7,8 @@ With --against, only the costs that have a target are measured, in turns with th
 import os
 import re
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -69,20 +70,29 @@ def run(report: Report) -> None:
             ]
             report_growth(report, growths, sizes)
             _report_untimed(report)
-        report_targets(report, source, Path(scratch), size, turns)
+        # Without another build, these figures get no verdict that noise could alter.
+        report_targets(report, source, Path(scratch), size, turns if report.against else 1)
 
 
-def measure(source: Path, scratch: Path, shape: str, sizes: Sequence[int], turns: int) -> Iterator[Growth]:
-    """Yield the costs of each operation in one shape of mesh, with a new replica for each size."""
-    costs: list[Mapping[str, float]] = []
+def measure(source: Path, scratch: Path, shape: str, sizes: Sequence[int], turns_max: int) -> list[Growth]:
+    """Return the costs of each operation in one shape of mesh, with a new replica for each size.
+
+    Noise only adds to a cost. So the largest size gets further turns only while something seems to grow too fast.
+    """
+    costs: dict[int, operations.Costs] = {}
+    growths: list[Growth] = []
     for size in sizes:
         with (
             tempfile.TemporaryDirectory(dir=scratch) as directory,
             started(source, Path(directory) / "home") as site,
+            operations.measuring(site, SHAPES[shape](size)) as turns,
         ):
-            costs.append(operations.measure(site, SHAPES[shape](size), turns))
-    for operation in costs[0]:
-        yield Growth(operation, shape, [of_size[operation] for of_size in costs])
+            for least in islice(turns, turns_max):
+                costs[size] = least
+                growths = [Growth(name, shape, [each[name] for each in costs.values()]) for name in least]
+                if size != sizes[-1] or all(growth.excess <= TOLERANCE for growth in growths):
+                    break
+    return growths
 
 
 def report_growth(report: Report, growths: Sequence[Growth], sizes: Sequence[int]) -> None:

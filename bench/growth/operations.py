@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import count
 from unittest import mock
 from urllib.parse import parse_qsl
 
@@ -21,6 +22,9 @@ from chaos import builders
 from raftmesh import cli
 from raftmesh.client.client import Client, connect
 from raftmesh_base.json_types import Json
+
+type Costs = dict[str, float]
+"""The CPU seconds of each operation, in the client and the replica together."""
 
 # These commands report their findings in the exit status.
 _REPORTING = ("doctor", "status", "guard wait", "guard status", "mesh status")
@@ -40,26 +44,30 @@ class _Ids(dict[str, str]):
         return str(self._client.call("GET", _LISTS[name]).body["items"][0]["id"])
 
 
-def measure(site: Site, documents: list[Json], turns: int) -> dict[str, float]:
-    """Write a mesh, and return the CPU seconds of each operation, in the client and the replica together.
+@contextlib.contextmanager
+def measuring(site: Site, documents: list[Json]) -> Iterator[Iterator[Costs]]:
+    """Write a mesh, and provide the costs after each further turn of all operations.
 
-    The result is the least of several turns, because the replica's work in the background only ever adds to it. Each
-    turn ends with writes, so no turn finds the results of the previous one.
+    Each cost is the least so far, because the replica's work in the background only ever adds to it. Each turn ends
+    with writes, so no turn finds the results of the previous one.
     """
     site.write("mesh/all.yaml", documents)
     site.write("proxy.yaml", [builders.dataplane("spare", 8080, service="s0", protocol="http")])
-    costs: dict[str, float] = {}
     with contextlib.chdir(site.build.home), mock.patch.dict(os.environ, site.build.environment(), clear=True):
         client = connect(config_file="config", timeout_s=600, discover=False)
-        ids = _Ids(client, index=str(client.index()))
-        before = site.idle_cpu_s(_QUIET_S)
-        costs["the first `apply` of the mesh"] = site.run(LOAD) + site.idle_cpu_s() - before
-        for turn in range(turns):
-            ids["turn"] = str(turn)
-            site.write("wide.yaml", [builders.mesh_timeout("a-wide-change", f"{70 + turn}s")])
-            for name, operation in _operations(site, client, ids):
-                costs[name] = min(costs.get(name, math.inf), _cost_s(site, client, operation))
-    return costs
+        yield _turns(site, client)
+
+
+def _turns(site: Site, client: Client) -> Iterator[Costs]:
+    ids = _Ids(client, index=str(client.index()))
+    before = site.idle_cpu_s(_QUIET_S)
+    costs = {"the first `apply` of the mesh": site.run(LOAD) + site.idle_cpu_s() - before}
+    for turn in count():
+        ids["turn"] = str(turn)
+        site.write("wide.yaml", [builders.mesh_timeout("a-wide-change", f"{70 + turn}s")])
+        for name, operation in _operations(site, client, ids):
+            costs[name] = min(costs.get(name, math.inf), _cost_s(site, client, operation))
+        yield costs
 
 
 def _cost_s(site: Site, client: Client, operation: Callable[[], object]) -> float:

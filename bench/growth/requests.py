@@ -35,7 +35,7 @@ _VARIABLES = {
 _QUERIES = {
     "/history/diff": "?from={index}",
     "/traffic/suggestions": "?type=permissions&mesh=default",
-    "/history/rollback": "?to={index}&mesh=default",
+    "/history/rollback": "?to={index}&mesh=default&type=MeshTimeout&name=timeout-0",
 }
 
 # The routes that write, by the command that sends them.

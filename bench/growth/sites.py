@@ -41,7 +41,7 @@ class Site:
         return words if words[0] in _LOCAL_COMMANDS else [*words, "--config-file", "config"]
 
     def run(self, command: str, statuses: Sequence[int] = (0,)) -> float:
-        """Run a command, and return its CPU time in seconds. Raises CalledProcessError."""
+        """Run a command, and return its CPU time in seconds. Raises AssertionError."""
         return self.build.command_cpu_s([*self.build.program, *self.arguments(command)], statuses)
 
     def idle_cpu_s(self, quiet_s: float = 1.5) -> float:

@@ -57,13 +57,14 @@ class Checkout:
         return {"HOME": str(self.home), "PATH": os.environ["PATH"], "PYTHONPATH": str(self.source)}
 
     def command_cpu_s(self, command: Sequence[str], statuses: Sequence[int] = (0,)) -> float:
-        """CPU time of a command, in seconds. Raises CalledProcessError if it exits with another status."""
+        """CPU time of a command, in seconds. Raises AssertionError if it exits with another status."""
         with subprocess.Popen(
-            command, env=self.environment(), cwd=self.home, stdout=subprocess.DEVNULL
+            command, env=self.environment(), cwd=self.home, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
         ) as process:
+            assert process.stderr is not None
+            errors = process.stderr.read().decode()
             _, status, used = os.wait4(process.pid, 0)
-        if os.waitstatus_to_exitcode(status) not in statuses:
-            raise subprocess.CalledProcessError(os.waitstatus_to_exitcode(status), command)
+        assert os.waitstatus_to_exitcode(status) in statuses, f"{' '.join(command)}: {errors[-600:]}"
         return used.ru_utime + used.ru_stime
 
     def libraries(self) -> list[str]:
