@@ -49,6 +49,11 @@ ROLE = "raftmesh.io/role"
 """The control plane sets it on a MeshService that selects the holders of a role, for the callers in other zones."""
 ENVOY_ZONE = "raftmesh.io/envoy-zone"
 """The zone in the names of Envoy's resources, if its cluster was named while it had proxies."""
+SYNC_FOLDER = "raftmesh.io/sync"
+SYNC_DIGEST = "raftmesh.io/sync-digest"
+SYNC_KEY = "raftmesh.io/sync-key"
+SYNC_LABELS = (SYNC_FOLDER, SYNC_DIGEST, SYNC_KEY)
+"""The records of `sync`. They differ between otherwise equal proxies, and matter to them only if selected."""
 K8S_NAMESPACE = "k8s.kuma.io/namespace"
 
 SERVICE_TAG = "kuma.io/service"

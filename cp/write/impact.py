@@ -32,6 +32,7 @@ from mesh.kinds.base import required
 from mesh.kinds.security.meshidentity import MeshIdentityStatus
 from mesh.proxies.identity import is_in_use, trust_domain, zone_of_proxy
 from mesh.proxies.insights import recorded_metadata
+from mesh.proxies.selection import telling_labels
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.quarantine.substitutes import effective
 from mesh.registry import KINDS, ROUTE_KINDS, policies_with
@@ -402,15 +403,20 @@ def effective_changes(made: Plan) -> list[Change]:
 
     The result also includes the generated MeshServices that a controller will delete because of a written Mesh.
     """
-    changes = [(key, new) for key, new in changes_of(made) if _differs(made.base.get(*key), new)]
+    changes = [(key, new) for key, new in changes_of(made) if _differs(made, made.base.get(*key), new)]
     meshes = (new for key, new in changes if key.kind == "Mesh" and new is not None)
     return changes + [(service.key, None) for mesh in meshes for service in doomed_services(made.view, mesh)]
 
 
-def _differs(old: Resource | None, new: Resource | None) -> bool:
+def _differs(made: Plan, old: Resource | None, new: Resource | None) -> bool:
     if old is None or new is None:
         return old is not new
-    return (old.spec, old.labels) != (new.spec, new.labels)
+    if old.kind != "Dataplane" or old.spec != new.spec or old.display_name != new.display_name:
+        return (old.spec, old.labels) != (new.spec, new.labels)
+    # Otherwise, `sync --adopt` would derive the whole mesh for each batch of Dataplanes.
+    return any(
+        telling_labels(reader, old) != telling_labels(reader, new) for reader in (made.base, made.reader)
+    )
 
 
 def may_end_calls(kind: str) -> bool:

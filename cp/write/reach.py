@@ -20,7 +20,7 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name
 from mesh.proxies.insights import insight_key, recorded_metadata
 from mesh.proxies.installed_hosts import is_installed
-from mesh.proxies.selection import dataplanes_of, is_redirected, is_selected
+from mesh.proxies.selection import dataplanes_of, is_redirected, is_selected, telling_labels
 from mesh.registry import KINDS, ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
 from mesh.view import Change, View
@@ -243,9 +243,9 @@ def twins_among(
             for name in {dataplane.display_name, dataplane.name}
         )
         is_unique = is_named or dataplane.key in changed or has_named_identities(dataplane.mesh)
-        by_fingerprint.setdefault(dataplane.key if is_unique else _fingerprint(before, dataplane), []).append(
-            dataplane
-        )
+        by_fingerprint.setdefault(
+            dataplane.key if is_unique else _fingerprint(before, after, dataplane), []
+        ).append(dataplane)
     return {first.key: others for first, *others in by_fingerprint.values()}
 
 
@@ -257,7 +257,7 @@ def _names_proxies(view: View, mesh: str) -> bool:
     )
 
 
-def _fingerprint(view: View, dataplane: Resource) -> object:
+def _fingerprint(view: View, after: View, dataplane: Resource) -> object:
     networking = dataplane.spec.networking
     # A proxy gets no configuration until its host name has been resolved.
     if networking is None or at_ips(view, networking) is None:
@@ -266,7 +266,7 @@ def _fingerprint(view: View, dataplane: Resource) -> object:
     spec = msgspec.structs.replace(
         dataplane.spec, networking=msgspec.structs.replace(networking, address=address_family)
     )
-    labels = sorted(pair for pair in dataplane.labels.items() if pair[0] != DISPLAY_NAME)
+    labels = sorted((telling_labels(view, dataplane) | telling_labels(after, dataplane)).items())
     stored = msgspec.msgpack.encode((dataplane.mesh, caller_name(dataplane), labels, spec))
     return stored, connection_of(view, dataplane)
 

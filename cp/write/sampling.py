@@ -25,7 +25,16 @@ from mesh.proxies.host_addresses import is_ip
 from mesh.proxies.installed_hosts import learned_access
 from mesh.proxies.unreachable import is_unreachable
 from mesh.registry import POLICY_KINDS, policies_with
-from mesh.resource import DISPLAY_NAME, MESH, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource, is_binding
+from mesh.resource import (
+    DISPLAY_NAME,
+    MESH,
+    PROTOCOL_TAG,
+    SERVICE_TAG,
+    SYNC_LABELS,
+    WORKLOAD,
+    Resource,
+    is_binding,
+)
 from mesh.view import Change, View
 from mesh.work import pause_point
 
@@ -37,6 +46,7 @@ _RESERVED_DOMAINS = ("kuma.io", "raftmesh.io")
 # The reserved tags and labels whose values are only names.
 _NAMING = frozenset(
     (
+        *SYNC_LABELS,
         DISPLAY_NAME,
         SERVICE_TAG,
         WORKLOAD,

@@ -7,7 +7,7 @@ from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.meshservice import Port
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, SYNC_LABELS, Resource, ResourceKey
 from mesh.work import spend
 
 
@@ -101,3 +101,13 @@ def is_redirected(reader: Reader, dataplane: Resource) -> bool:
         return True
     insight = reader.get("DataplaneInsight", dataplane.mesh, dataplane.name)
     return insight is not None and bool((insight.spec.metadata or {}).get("transparentProxy"))
+
+
+def telling_labels(reader: Reader, dataplane: Resource) -> dict[str, str]:
+    """Return a Dataplane's labels without its name, and without those of `sync` that nothing selects."""
+    return {
+        key: value
+        for key, value in dataplane.labels.items()
+        if key != DISPLAY_NAME
+        and (key not in SYNC_LABELS or reader.lookup("by_selected", dataplane.mesh, key, value))
+    }

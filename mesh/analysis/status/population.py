@@ -21,7 +21,7 @@ from mesh.policy.matching.destination import Destination, may_be_tag, resolve_ba
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import Bindings, Selection, consider
 from mesh.policy.values import Item, TargetRef, elements
-from mesh.proxies.selection import is_redirected
+from mesh.proxies.selection import is_redirected, telling_labels
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, Resource
@@ -192,7 +192,7 @@ def shape_of(reader: Reader, dataplane: Resource) -> bytes:
     encoded = msgspec.msgpack.encode(
         (
             name if reader.lookup("by_selected", dataplane.mesh, DISPLAY_NAME, name) else "",
-            [pair for pair in dataplane.labels.items() if pair[0] != DISPLAY_NAME],
+            telling_labels(reader, dataplane),
             [
                 (inbound.port, inbound.name, inbound.tags, inbound.state == "Ignored")
                 for inbound in networking.inbound

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from mesh.resource import ResourceKey
+from mesh.resource import SYNC_DIGEST, SYNC_KEY, ResourceKey
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -29,7 +29,7 @@ from raftmesh.cli.resources.writing.confirmation import confirm_harm
 from raftmesh.cli.resources.writing.safeguards import Safeguards, safeguard_options
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
-from raftmesh.cli.sync.ownership import DIGEST, KEY, OWNER
+from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
 from raftmesh_api.transactions import Operation, Plan, Result, Written
@@ -37,7 +37,7 @@ from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftmesh_api.transport.user_files import read_text
 
 NAME_FILE = ".raftmesh-sync"
-_DIGEST_PATHS = (f"labels.{DIGEST}", f"labels.{KEY}")
+_DIGEST_PATHS = (f"labels.{SYNC_DIGEST}", f"labels.{SYNC_KEY}")
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")  # the value of a label
 
 

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import orjson
 
 from mesh.redaction import Hide, redact_resource
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import SYNC_DIGEST, SYNC_FOLDER, SYNC_KEY, Resource, ResourceKey
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.history import undone_index
 from raftmesh.cli.resources.locations import Loaded
@@ -21,9 +21,7 @@ from raftmesh.cli.resources.prune import key_of
 from raftmesh_api.endpoint import Document
 from raftmesh_api.history import CONTROL_PLANE_ACTOR, Event
 
-OWNER = "raftmesh.io/sync"
-DIGEST = "raftmesh.io/sync-digest"
-KEY = "raftmesh.io/sync-key"
+OWNER = SYNC_FOLDER
 CONTAINERS = ("Mesh", "Zone")  # deleting one also deletes resources that the folder does not own
 MASS_DELETION_MIN = 5
 _REASON = "sync "
@@ -45,12 +43,12 @@ def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
     if "apiVersion" in owned:
         head = owned["metadata"] = dict(owned.get("metadata") or {})
     labels = head["labels"] = {
-        name: value for name, value in (head.get("labels") or {}).items() if name != DIGEST
+        name: value for name, value in (head.get("labels") or {}).items() if name != SYNC_DIGEST
     }
-    labels[OWNER], labels[KEY] = folder, _digest(list(resource.key))
+    labels[OWNER], labels[SYNC_KEY] = folder, _digest(list(resource.key))
     if redact_resource(resource, Hide.ALL) == resource:
         content = {field: value for field, value in owned.items() if field not in _NOT_CONTENT}
-        labels[DIGEST] = _digest(content)
+        labels[SYNC_DIGEST] = _digest(content)
     return owned
 
 
@@ -60,14 +58,14 @@ def _digest(value: object) -> str:
 
 def owner_of(stored: Document) -> str:
     """Return the name of the folder that wrote a resource under this type, mesh and name, or ""."""
-    return label_of(stored, OWNER) if label_of(stored, KEY) == _digest(list(key_of(stored))) else ""
+    return label_of(stored, OWNER) if label_of(stored, SYNC_KEY) == _digest(list(key_of(stored))) else ""
 
 
 def has_same_labels(declared: Document, stored: Document | None) -> bool:
     """Return whether a resource has the owner and digests of a document from `with_owner`."""
     head = declared["metadata"] if "apiVersion" in declared else declared
     return stored is not None and all(
-        label_of(head, label) == label_of(stored, label) for label in (OWNER, KEY, DIGEST)
+        label_of(head, label) == label_of(stored, label) for label in (OWNER, SYNC_KEY, SYNC_DIGEST)
     )
 
 
@@ -116,7 +114,7 @@ def drift_of(declared: Document | None, stored: Document | None, changes: Sequen
         return f"{what} by {last.actor} at {last.time} (index {last.index})" + (
             f": {last.reason}" if last.reason else ""
         )
-    if declared and stored and label_of(stored, DIGEST) and has_same_labels(declared, stored):
+    if declared and stored and label_of(stored, SYNC_DIGEST) and has_same_labels(declared, stored):
         return "changed outside the folder"
     return ""
 

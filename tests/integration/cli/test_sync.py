@@ -14,9 +14,10 @@ import raftmesh
 from chaos.stored_resources import resource, value_of
 from cp.auth import tokens
 from cp.auth.token_claims import user_claims
+from mesh.resource import SYNC_DIGEST
 from raftmesh.cli.resources.plan import CHANGES
 from raftmesh.cli.sync import command, comparison
-from raftmesh.cli.sync.ownership import DIGEST, OWNER
+from raftmesh.cli.sync.ownership import OWNER
 from raftmesh.client.client import Client
 from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 from raftstore.types import Key, Put, Txn
@@ -188,7 +189,7 @@ async def test_sync_updates_secrets_without_printing_their_data_or_storing_a_dig
     assert not any(word in ran.out + ran.err for ran in runs for word in ("Zmlyc3Q", "c2Vjb25k", "drift"))
     assert "Error: " in (await sync("-v", "other=1")).err  # and the key is not replaced by nothing
     secret = (await api.get("/meshes/default/secrets/key")).json
-    assert secret["data"] == "c2Vjb25k" and OWNER in secret["labels"] and DIGEST not in secret["labels"]
+    assert secret["data"] == "c2Vjb25k" and OWNER in secret["labels"] and SYNC_DIGEST not in secret["labels"]
 
 
 async def test_a_mesh_is_not_pruned_because_it_contains_resources_of_others(

@@ -10,7 +10,10 @@ from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, mes
 from chaos.stored_resources import resource, view_of
 from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, meshes_of
+from cp.write.reach import twins_among
 from cp.write.sampling import can_sample, similar_among
+from mesh.analysis.status.population import shape_of
+from mesh.resource import SYNC_KEY, SYNC_LABELS
 from mesh.view import Change, View
 from observe.traffic.effects import drains_or_denies
 from raftmesh_base.json_types import Json
@@ -135,3 +138,19 @@ def test_a_mesh_wide_policy_needs_one_proxy_for_all_services_tags_and_ports() ->
     after, _ = view.with_changes(view.index, [(timeout.key, timeout)])
     assert len(similar_among(view.list("Dataplane"), view, after, "default")) == 1
     assert_exact(view, [(timeout.key, timeout)], Config())
+
+
+@pytest.mark.parametrize(("selected", "sets"), [("absent", 1), ("digest3", 2)])
+def test_the_labels_of_sync_tell_proxies_apart_only_if_they_are_selected(selected: str, sets: int) -> None:
+    proxies = [
+        dataplane(f"web-{number}", 80, service="web")
+        | {"labels": dict.fromkeys(SYNC_LABELS, f"digest{number}")}
+        for number in range(10)
+    ]
+    target = {"kind": "Dataplane", "labels": {SYNC_KEY: selected}}
+    timeout = policy("MeshTimeout", "t", targetRef=target, rules=[{"default": {"idleTimeout": "1s"}}])
+    before, after = (View.of(map(resource, (mesh(), *proxies, *more))) for more in ([], [timeout]))
+    stored = before.list("Dataplane")
+    assert len(similar_among(stored, before, after, "default")) == sets
+    assert len(twins_among(stored, before, after, set())) == sets
+    assert len({shape_of(after, proxy) for proxy in stored}) == sets

@@ -18,7 +18,15 @@ from mesh.proxies.identity import services_of
 from mesh.proxies.unreachable import is_unreachable
 from mesh.reader import Reader
 from mesh.records.version_splits import Subset
-from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, SERVICE_TAG, ZONE_TAG, selectable_labels
+from mesh.resource import (
+    DISPLAY_NAME,
+    ENV,
+    K8S_NAMESPACE,
+    SERVICE_TAG,
+    SYNC_LABELS,
+    ZONE_TAG,
+    selectable_labels,
+)
 from mesh.work import spend
 from xds.encode import endpoint_rest, merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -125,7 +133,9 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     is_held = held_roles(ctx, mesh, name).get(role) if role else True
     if is_held is None or is_held == selector.standby:
         return ()
-    labels = tuple((key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, OWNER, POD_UID))
+    labels = tuple(
+        (key, value) for key, value in facts.labels if key not in (DISPLAY_NAME, OWNER, POD_UID, *SYNC_LABELS)
+    )
     unreachable = is_unreachable(ctx, "Dataplane", mesh, name)
     taken = _taken_ports(ctx, mesh, name) if unreachable else ()
     endpoints: list[Endpoint] = []

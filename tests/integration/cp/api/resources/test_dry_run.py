@@ -1,7 +1,12 @@
 """Dry runs: what a transaction would change, told by the same code that would write it."""
 
+from unittest import mock
+
 import pytest
 
+from chaos.builders import policy
+from cp.write.impact import Derivation
+from mesh.resource import SYNC_FOLDER, SYNC_LABELS
 from tests.support.cp.api.resources.crud import T1, TIMEOUT, dataplane
 from tests.support.cp.api.resources.dry_run import proxy, timeout
 from tests.support.cp.worker import Api, ApiFactory
@@ -56,6 +61,17 @@ async def test_dry_run_reports_no_change_after_the_transaction_is_applied(api: A
     await api.call("POST", "/transactions", [timeout(7)])
     again = (await api.call("POST", DRY, [timeout(7)])).json
     assert (again["results"][0]["outcome"], again["proxies"]) == ("unchanged", [])
+
+
+async def test_adopting_a_dataplane_derives_no_proxy_unless_its_folder_is_selected(api: Api) -> None:
+    await with_proxies(api)
+    adopted = proxy("web", "web", outbound=OUTBOUND) | {"labels": dict.fromkeys(SYNC_LABELS, "shop")}
+    with mock.patch.object(Derivation, "impact") as derived:
+        told = (await api.call("POST", DRY, [adopted])).json
+    assert (told["results"][0]["outcome"], told["proxies"], derived.call_count) == ("updated", [], 0)
+    of_folder = {"kind": "Dataplane", "labels": {SYNC_FOLDER: "shop"}}
+    await api.put(T1, policy("MeshTimeout", "t1", targetRef=of_folder, to=timeout(7)["spec"]["to"]))
+    assert [each["name"] for each in (await api.call("POST", DRY, [adopted])).json["proxies"]] == ["web"]
 
 
 async def test_dry_run_omits_the_internal_identity_record_of_a_new_proxy(api: Api) -> None:
