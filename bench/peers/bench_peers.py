@@ -92,7 +92,10 @@ def _measured(report: Report, side: str, proxies: int, mesh: MeshVariant) -> Sam
             program = kuma() if side == KUMA else ""
             source = report.against if side == FORMER else None
             with a_durable_zone(home, program, source, **mesh.environment) as plane:
-                samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh).run())
+                race = Race(
+                    plane, proxies, turns, quick=report.quick, mesh=mesh, with_runners=mesh.has_runners
+                )
+                samples = asyncio.run(race.run())
             if side != KUMA:
                 with three_replicas(home, source, **mesh.environment) as (first, *others):
                     race = Race(first, proxies, turns, quick=report.quick, mesh=mesh)
@@ -116,7 +119,16 @@ def _profile(report: Report, proxies: int, mesh: MeshVariant, *, phases: set[str
         a_durable_zone(Path(scratch), source=None, **mesh.environment) as plane,
     ):
         profiler = profiles.Profiler(plane.process.pid, phases)
-        asyncio.run(Race(plane, proxies, turns, quick=report.quick, mesh=mesh, phase=profiler.phase).run())
+        race = Race(
+            plane,
+            proxies,
+            turns,
+            quick=report.quick,
+            mesh=mesh,
+            with_runners=mesh.has_runners,
+            phase=profiler.phase,
+        )
+        asyncio.run(race.run())
     profiler.save(report, f"{proxies}-{mesh}-profile.txt")
 
 

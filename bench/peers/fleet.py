@@ -62,6 +62,14 @@ class Fleet:
         transport, connection = self._open[number]
         transport.write(connection.envoy.report(statistics, interval_s))
 
+    def envoy(self, number: int) -> Envoy:
+        """Return one connected proxy."""
+        return self._open[number][1].envoy
+
+    def transports(self) -> list[asyncio.Transport]:
+        """Return the connections of all proxies."""
+        return [transport for transport, _ in self._open.values()]
+
     def envoys(self) -> dict[int, Envoy]:
         """Return the connected proxies by their numbers."""
         return {number: connection.envoy for number, (_, connection) in self._open.items()}

@@ -16,7 +16,7 @@ class MeshVariant(StrEnum):
     PLAIN = "plain"
     """Neither mTLS nor reports."""
     README = "readme"
-    """The identity and the permission of `raftmesh mesh init --allow-all`. Proxies have tokens, and report traffic."""
+    """The identity and the permission of `raftmesh mesh init --allow-all`. Proxies have tokens, runners and traffic."""
     UNEQUAL = "unequal"
     """Like PLAIN, but each proxy has its own ports, so that no two proxies have an equal listener."""
     KUMA = "kuma"
@@ -30,6 +30,11 @@ class MeshVariant(StrEnum):
     @property
     def has_tokens(self) -> bool:
         """Whether each proxy authenticates with a token of its own."""
+        return self is MeshVariant.README
+
+    @property
+    def has_runners(self) -> bool:
+        """Whether each proxy has the health stream and the pings of our runner."""
         return self is MeshVariant.README
 
     @property

@@ -15,6 +15,7 @@ from bench.harness import timed
 from bench.peers.fleet import Fleet, address_of
 from bench.peers.meshes import MeshVariant, traffic_report
 from bench.peers.reconnecting import ReconnectingProxy
+from bench.peers.runners import Runners
 from bench.zones.control_planes import HOST, ControlPlane
 from mesh.registry import KINDS
 from observe.traffic.limits import LARGE_ZONE_INTERVAL_S
@@ -65,6 +66,7 @@ class Race:
     Args:
         turns: How often each change is made.
         quick: Leaves out the waits that only make the results exact.
+        with_runners: Whether the proxies also have the health streams and the pings of our runner.
         phase: Takes the name of a phase, and returns the context in which it runs, such as that of a profiler.
     """
 
@@ -76,12 +78,15 @@ class Race:
         *,
         quick: bool = False,
         mesh: MeshVariant = MeshVariant.KUMA,
+        with_runners: bool = False,
         phase: Callable[[str], AbstractContextManager[object]] = nullcontext,
     ) -> None:
         self._phase = phase
         self._quick = quick
         self._mesh = mesh
         self.fleet = Fleet(plane.ports["DP_SERVER"])
+        self._with_runners = with_runners
+        self._runners = Runners(self.fleet, plane.ports["DP_SERVER"])
         self.samples: Samples = defaultdict(list)
         self._plane = plane
         self._proxies = proxies
@@ -95,22 +100,30 @@ class Race:
         try:
             await self.connect()
             await self.rest_with_reports()
+            # The periodic checks of their tokens would blur the CPU time of single changes.
+            self._runners.close()
             await self._changes()
         finally:
+            self._runners.close()
             self.fleet.close()
         return self.samples
 
     async def rest_with_reports(self) -> None:
         """Measure the control plane at rest, while the proxies report their traffic."""
-        reporting = asyncio.create_task(self._report())
+        reporting = [asyncio.create_task(self._report())]
+        if self._with_runners:
+            reporting.append(asyncio.create_task(self._runners.run()))
         try:
             if self._mesh is MeshVariant.README and not self._quick:
                 # The first report of a proxy costs more than its later ones.
                 await asyncio.sleep(LARGE_ZONE_INTERVAL_S)
             await self.rest()
+            # A lost stream would have made the rest cheaper.
+            await self.until(self._runners.have_checks)
         finally:
             # The reports would blur the CPU time of single changes. Their counts stay in the control plane.
-            reporting.cancel()
+            for task in reporting:
+                task.cancel()
 
     async def _changes(self) -> None:
         # Only the comparison with Kuma has rows for requests, and for a policy that selects nothing.
@@ -184,6 +197,7 @@ class Race:
                 lambda: (
                     self.fleet.have(ENDPOINT, min(UPSTREAMS, services))
                     and self.fleet.have(SECRET, self._mesh.secrets)
+                    and self._runners.have_checks()
                 )
             )
             # Routes and the parts of listeners may follow the endpoints.
@@ -202,8 +216,10 @@ class Race:
         return self._tokens.get(number, "")
 
     async def connect_proxy(self, number: int) -> None:
-        """Open the stream of one proxy."""
+        """Open the streams of one proxy."""
         await self.fleet.connect(number, token=self.token(number))
+        if self._with_runners:
+            await self._runners.connect(number, self.token(number))
 
     async def fail_over(self, survivors: Sequence[ControlPlane]) -> Samples:
         """Connect all proxies, kill their replica, and measure their move to the first of the other replicas."""

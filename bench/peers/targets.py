@@ -26,13 +26,13 @@ class Target(NamedTuple):
 
 MEMORY = Target("memory", "MB")
 TARGETS = [
-    Target(f"{ACCESS_LOG} changed, CPU", "ms"),
+    Target(f"{ACCESS_LOG} changed, CPU", "ms", 0.75),
     Target(f"{ACCESS_LOG} changed, last proxy", "ms"),
-    Target(f"{TIMEOUT} changed, CPU", "ms"),
+    Target(f"{TIMEOUT} changed, CPU", "ms", 0.75),
     Target(f"{TIMEOUT} changed, last proxy", "ms"),
-    Target(f"{CONNECTING}, CPU", "ms"),
-    Target(f"{WRITING}, CPU", "ms"),
-    Target(IDLE, "% of a core"),
+    Target(f"{CONNECTING}, CPU", "ms", 0.8),
+    Target(f"{WRITING}, CPU", "ms", 0.7),
+    Target(IDLE, "% of a core", 0.7),
     MEMORY,
     Target(f"{ENDPOINT_CHANGE}, last proxy", "ms", grows=False),
     Target(f"{ROUTE} changed, last proxy", "ms", grows=False),

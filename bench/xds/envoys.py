@@ -39,13 +39,13 @@ from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 READ_BYTES = 1 << 18
 
 
-def opening(token: str = "") -> bytes:
-    """The frames that open a connection and its stream."""
+def opening(token: str = "", headers: bytes = HEADERS) -> bytes:
+    """The frames that open a connection and its stream. headers: in HPACK; by default those of delta ADS."""
     return (
         wire.PREFACE
         + frame(wire.SETTINGS, 0, 0, SETTINGS)
         + frame(wire.WINDOW_UPDATE, 0, 0, structs.pack(">I", wire.WINDOW_MAX - 65535))
-        + frame(wire.HEADERS, wire.END_HEADERS, 1, HEADERS + _unindexed({"authorization": token}))
+        + frame(wire.HEADERS, wire.END_HEADERS, 1, headers + _unindexed({"authorization": token}))
     )
 
 
@@ -84,6 +84,9 @@ class Envoy:
 
     Args:
         metadata: Replaces the node metadata of our runner.
+
+    Attributes:
+        node: Its encoded envoy.config.core.v3.Node.
     """
 
     def __init__(
@@ -102,7 +105,7 @@ class Envoy:
         # Without a port for DNS, Kuma sends no names.
         dns = {"dataplane.dns.port": "15053"} if EMBEDDED_DNS in features else {}
         encoded = serialize(struct(metadata or OWN.announcing(*features).metadata | dns))
-        self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, encoded)
+        self.node = field(1, node_id.encode()) + field(2, b"bench") + field(3, encoded)
         self._ack_only = ack_only
         self.responses = 0
         self.on_response: Callable[[bytes], None] = lambda message: None
@@ -117,7 +120,7 @@ class Envoy:
         self._hpack = Encoder()
         self._report_stream = 0
         self._reports_alone = False
-        first = request(CLUSTER, node=self._node, versions=self._versions.get(CLUSTER))
+        first = request(CLUSTER, node=self.node, versions=self._versions.get(CLUSTER))
         if self._ack_only:
             return self._opening + first
         rest = request(LISTENER, versions=self._versions.get(LISTENER))
