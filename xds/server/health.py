@@ -9,10 +9,12 @@ changes. If it has none, it ends the stream, which makes Envoy try another repli
 """
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
+from mesh.tasks.concurrency import race
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import (
     FIRST_REQUEST_CHECKS,
@@ -26,6 +28,10 @@ from xds.server.quota import Quota, too_many
 from xds.server.stream_admission import Admission
 
 NO_REQUEST = "stream: no request arrived in time after it was opened"
+# Tokens are checked again at this many moments of each period, because waking the process costs more than a check.
+_ADMISSION_STEPS = 20
+# Nearly every report equals the one before it. A stream keeps one of up to this size, to recognize that.
+_KEPT_BYTES_MAX = 4096
 
 type Statuses = Mapping[str, str]
 """The result of each health check, by cluster name: an envoy.config.core.v3.HealthStatus such as "HEALTHY"."""
@@ -94,27 +100,26 @@ class HealthStream:
         """Wake the stream's task, so that it sends the proxy's health checks if they have changed."""
         self._woken.set()
 
-    async def wait(self, reading: asyncio.Future[bytes], timeout_s: float) -> None:
-        """Wait until the stream is woken, `reading` is done, or `timeout_s` seconds have passed.
+    def raise_if_ended(self) -> None:
+        """Raise StreamRefused if the stream was ended with `end`."""
+        if self._refusal is not None:
+            raise self._refusal
+
+    async def wait(self, until: float) -> bool:
+        """Wait until the stream is woken, or until a time of the event loop. Returns whether that time has come.
 
         Raises:
             StreamRefused: The stream was ended with `end`.
         """
-
-        def on_read(_: object) -> None:
-            self.wake()
-
-        # Even idle streams get here regularly, so avoid `race`, which would start and cancel a task each time.
-        timer = asyncio.get_running_loop().call_later(timeout_s, self.wake)
-        reading.add_done_callback(on_read)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_at(until, self.wake)
         try:
             await self._woken.wait()
         finally:
             timer.cancel()
-            reading.remove_done_callback(on_read)
         self._woken.clear()
-        if self._refusal is not None:
-            raise self._refusal
+        self.raise_if_ended()
+        return loop.time() >= until
 
 
 class HealthStreams:
@@ -167,8 +172,9 @@ class HealthStreams:
             handle = self._source.connect(replace(node, address=address), stream.wake)
             try:
                 with self._watch_token(node, headers, stream.end):
-                    await self._converse(
-                        stream, handle, requests, send, lambda: self._authenticator.admit(node, admitted)
+                    await race(
+                        _send_checks(stream, handle, send, lambda: self._authenticator.admit(node, admitted)),
+                        self._receive_reports(stream, handle, requests),
                     )
             finally:
                 handle.close()
@@ -176,47 +182,25 @@ class HealthStreams:
             self._quota.end(stream)
             del self._open[stream]
 
-    async def _converse(
-        self,
-        stream: HealthStream,
-        handle: HealthHandle,
-        requests: AsyncIterator[bytes],
-        send: Send,
-        admit: Callable[[], Awaitable[None]],
+    async def _receive_reports(
+        self, stream: HealthStream, handle: HealthHandle, requests: AsyncIterator[bytes]
     ) -> None:
-        """Send the proxy's health checks whenever they change, and pass its reports to the handle.
-
-        Args:
-            admit: Checks the token again. It is called periodically, because the proxy's Dataplane may have got tags
-                that the token does not cover.
-        """
-        loop = asyncio.get_running_loop()
-        sent: bytes | None = None
+        """Pass a proxy's reports to its handle, until the client has finished."""
+        clock = asyncio.get_running_loop().time
+        last_data, last_at = b"", -math.inf
         reported: Statuses = {}
-        admitted_at = loop.time()
-        reading = asyncio.ensure_future(anext(requests, b""))
-        try:
-            while True:
-                wanted = handle.specifier()
-                if wanted is not None and wanted != sent:
-                    await send(wanted)
-                    sent = wanted
-                await stream.wait(reading, max(admitted_at + HEALTH_ADMISSION_S - loop.time(), 0.0))
-                if loop.time() >= admitted_at + HEALTH_ADMISSION_S:
-                    await admit()
-                    admitted_at = loop.time()
-                if reading.done():
-                    if not (data := reading.result()):
-                        return
-                    before, reported = reported, _statuses_in(data)
-                    handle.report(reported)
-                    if reported != before:
-                        await self._freshness.confirm()
-                    # Throttle a client that reports continuously. Flow control then slows its sending.
-                    await asyncio.sleep(HEALTH_REPORT_PAUSE_S)
-                    reading = asyncio.ensure_future(anext(requests, b""))
-        finally:
-            reading.cancel()
+        while data := await anext(requests, b""):
+            # Throttle a client that reports continuously. Flow control then slows its sending.
+            if (pause_s := last_at + HEALTH_REPORT_PAUSE_S - clock()) > 0:
+                await asyncio.sleep(pause_s)
+            stream.raise_if_ended()
+            before = reported
+            if data != last_data:
+                reported = _statuses_in(data)
+            last_data, last_at = data if len(data) <= _KEPT_BYTES_MAX else b"", clock()
+            handle.report(reported)
+            if reported != before:
+                await self._freshness.confirm()
 
     def end(self, code: str, detail: str) -> None:
         """End all HDS streams with a gRPC status."""
@@ -235,6 +219,32 @@ class HealthStreams:
         finally:
             reading.cancel()
         raise StreamRefused("DEADLINE_EXCEEDED", NO_REQUEST)
+
+
+async def _send_checks(
+    stream: HealthStream, handle: HealthHandle, send: Send, admit: Callable[[], Awaitable[None]]
+) -> None:
+    """Send a proxy's health checks whenever they change, until its stream is ended.
+
+    Args:
+        admit: Checks the token again. It is called periodically, because the proxy's Dataplane may have got tags that
+            the token does not cover.
+    """
+    sent: bytes | None = None
+    admit_at = _next_admission_at()
+    while True:
+        wanted = handle.specifier()
+        if wanted is not None and wanted != sent:
+            await send(wanted)
+            sent = wanted
+        if await stream.wait(admit_at):
+            await admit()
+            admit_at = _next_admission_at()
+
+
+def _next_admission_at() -> float:
+    latest = asyncio.get_running_loop().time() + HEALTH_ADMISSION_S
+    return latest - latest % (HEALTH_ADMISSION_S / _ADMISSION_STEPS)
 
 
 def _message_in(data: bytes) -> Any:

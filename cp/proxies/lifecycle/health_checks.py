@@ -10,14 +10,12 @@ from typing import Any
 from cp.proxies.lifecycle.duplicates import duplicate_address, duplicate_refusal
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
 from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of, run_id_in
-from cp.proxies.lifecycle.presence import newest
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.proxies import Hds
 from cp.runtime.view.live import LiveView
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.naming import admin_name, draining_name
 from mesh.proxies.host_addresses import at_ips
-from mesh.proxies.insights import insight_key
 from mesh.proxies.service_checks import service_checks
 from mesh.records import HOST_ADDRESS
 from mesh.resource import ResourceKey
@@ -78,16 +76,15 @@ class HealthChecks:
         if duplicate_address(stream.proxy, self.live.view):
             return
         current = self._streams.get(stream.key)
-        if current is None or duplicate_address(current.proxy, self.live.view):
+        if current is not stream and (current is None or duplicate_address(current.proxy, self.live.view)):
             # The stream that superseded this one has ended, or its machine has lost the name.
             self.health.ended(stream.key)
             self._streams[stream.key] = stream
             stream.restart()
         if self._streams.get(stream.key) is stream:
-            last = newest(self.live.view.get(*insight_key(stream.key)))
-            now = asyncio.get_running_loop().time()
-            self.health.report(stream.key, statuses, now, last.id if last is not None else "")
-            self._reconciling.wake()
+            view, now = self.live.view, asyncio.get_running_loop().time()
+            if self.health.report(stream.key, statuses, view, now):
+                self._reconciling.wake()
 
     def close(self, stream: _HdsStream) -> None:
         """Forget a stream that has ended."""

@@ -83,6 +83,10 @@ class _Proxy:
     stream_id: str = ""
     reported_at: float = float("-inf")
 
+    def results(self) -> object:
+        """Return a comparable copy of the results."""
+        return dict(self.services), self.envoy, self.is_draining
+
 
 class InboundHealth:
     """Collects the health check results of one worker's proxies, and decides which writes they require.
@@ -107,22 +111,30 @@ class InboundHealth:
         for name in checks:
             proxy.since.setdefault(name, now)
 
-    def report(self, key: ResourceKey, statuses: Mapping[str, str], now: float, stream_id: str = "") -> None:
+    def report(self, key: ResourceKey, statuses: Mapping[str, str], view: View, now: float) -> bool:
         """Record the results that a proxy has reported. Results of unknown checks are ignored.
 
         Args:
             statuses: The name of Envoy's HealthStatus for each check.
-            stream_id: The ID of the proxy's newest xDS stream in the log.
+
+        Returns:
+            Whether the reconciler has work. Nearly all reports only confirm what is stored.
         """
         proxy = self._proxies.get(key)
         if proxy is None:
-            return
+            return False
+        before = proxy.results()
         for name, status in statuses.items():
             check = proxy.checks.get(name)
             if check is not None:
                 self._record(proxy, name, check, status, now)
-        proxy.reported_at, proxy.stream_id = now, stream_id
-        self.reconciler.enqueue(key)
+        last = newest(view.get(*insight_key(key)))
+        proxy.reported_at, proxy.stream_id = now, last.id if last is not None else ""
+        # A changed result may have to undo a write that is not in the view yet.
+        has_work = proxy.results() != before or self.reconcile(key, view, now) is not None
+        if has_work:
+            self.reconciler.enqueue(key)
+        return has_work
 
     @staticmethod
     def _record(proxy: _Proxy, name: str, check: Check, status: str, now: float) -> None:

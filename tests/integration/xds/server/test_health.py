@@ -14,6 +14,7 @@ from tests.support.xds.server.ads_server import TokenAdmission
 from xds.config_source import NodeInfo, StreamRefused
 from xds.limits import HEALTH_ADMISSION_S, HEALTH_REPORT_PAUSE_S, STREAMS_PER_PROXY_MAX
 from xds.proto import msg, serialize
+from xds.server import health
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING, AdsServer
 from xds.server.health import HealthHandle, HealthStreams, Statuses
 
@@ -186,6 +187,45 @@ def test_reports_are_read_at_a_limited_rate() -> None:
         await asyncio.sleep(10)
         assert len(checks.reports) <= 10 / HEALTH_REPORT_PAUSE_S + 1
         serving.cancel()
+
+    run(work())
+
+
+def test_a_repeated_report_needs_no_task_and_is_not_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    decoded: list[bytes] = []
+    decode = health._statuses_in
+    monkeypatch.setattr(health, "_statuses_in", lambda data: decoded.append(data) or decode(data))
+    readers = set()
+
+    async def periodic() -> AsyncIterator[bytes]:
+        yield asking()
+        for status in (*["HEALTHY"] * 10, "TIMEOUT"):
+            readers.add(asyncio.current_task())
+            await asyncio.sleep(5)
+            yield reporting(status)
+
+    async def work() -> None:
+        checks = Checks()
+        await HealthStreams(admit_all(), 10.0, checks).serve(periodic(), {}, "", sent_nowhere)
+        assert checks.reports == [*[{"a": "HEALTHY"}] * 10, {"a": "TIMEOUT"}]
+        assert (len(decoded), len(readers)) == (2, 1)
+
+    run(work())
+
+
+def test_a_report_that_arrives_as_its_stream_is_ended_does_not_count() -> None:
+    async def work() -> None:
+        checks = Checks()
+        streams = HealthStreams(admit_all(), 10.0, checks)
+
+        async def late() -> AsyncIterator[bytes]:
+            yield asking()
+            streams.end("UNAUTHENTICATED", "the token is revoked")
+            yield reporting("HEALTHY")
+
+        with pytest.raises(StreamRefused, match="revoked"):
+            await streams.serve(late(), {}, "", sent_nowhere)
+        assert checks.reports == []
 
     run(work())
 

@@ -39,7 +39,7 @@ class Rig:
 
     def report(self, statuses: dict[str, str], now: float) -> Attempt | None:
         """The write that follows from a report."""
-        self.core.report(self.key, statuses, now)
+        self.core.report(self.key, statuses, self.view, now)
         return next(iter(self.core.reconciler.step(self.view, now)), None)
 
 
@@ -61,6 +61,27 @@ def test_a_health_change_is_written_once() -> None:
     assert states(rig.report(GOOD, 5)) == []
     assert states(rig.report(BAD, 10)) == ["NotReady"]
     assert states(rig.report(BAD, 15)) == [], "the write is pending"
+
+
+def test_a_report_that_confirms_the_stored_state_leaves_the_reconciler_idle() -> None:
+    rig = Rig()
+    rig.report(GOOD, 5)
+    assert not rig.core.report(rig.key, GOOD, rig.view, 10)
+    assert rig.core.reconciler.idle
+
+
+def test_a_repeated_report_corrects_a_dataplane_that_was_written_since() -> None:
+    rig = Rig()
+    rig.report(GOOD, 5)
+    rig.view = View.of([dataplane(state="NotReady", health={"ready": False})], 11)
+    assert states(rig.report(GOOD, 10)) == ["Ready"]
+
+
+def test_a_result_that_returns_while_its_change_is_being_written_is_reconciled() -> None:
+    rig = Rig()
+    rig.report(GOOD, 5)
+    assert states(rig.report(BAD, 10)) == ["NotReady"]
+    assert rig.core.report(rig.key, GOOD, rig.view, 15)
 
 
 def test_a_healthy_envoy_does_not_make_an_unready_pod_ready() -> None:
@@ -94,7 +115,7 @@ def test_a_draining_envoy_is_marked_unready_but_a_starting_or_busy_one_is_not() 
 def test_a_stale_health_check_result_is_not_written() -> None:
     """Another replica may have newer ones by then."""
     rig = Rig()
-    rig.core.report(rig.key, BAD, 5)
+    rig.core.report(rig.key, BAD, rig.view, 5)
     assert rig.core.reconciler.step(rig.view, 5 + 4 * INTERVAL_S) == []
 
 
@@ -120,6 +141,6 @@ def test_a_draining_report_marks_only_the_subscription_of_the_envoy_that_sent_it
     for stream_id, states in (("old", ["draining"]), ("next", [])):
         rig = Rig(dataplane(), insight(stream_id))
         rig.core.checking(rig.key, {"draining": Check(None, 3.0, finds_drain=True)}, 0)
-        rig.core.report(rig.key, {"draining": "HEALTHY"}, 1.0, "old")
+        rig.core.report(rig.key, {"draining": "HEALTHY"}, View.of([dataplane(), insight("old")], 9), 1.0)
         writes = [write for each in rig.core.reconciler.step(rig.view, 1.0) for write in each.txn.writes]
         assert [stored(each).spec.subscriptions[-1].state for each in writes] == states
