@@ -147,7 +147,9 @@ class TlsTransport(asyncio.Transport):
         try:
             for _ in range(RECORDS_AT_ONCE):
                 records.append(record := self._socket.recv(RECORD_BYTES))
-                if has_ended := not record:
+                has_ended = not record
+                # A short record mostly ends what the client has written. Otherwise the event loop calls again.
+                if len(record) < RECORD_BYTES:
                     break
         except ssl.SSLWantReadError:
             pass
