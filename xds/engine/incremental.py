@@ -148,6 +148,10 @@ class Engine:
         if not node.needed:
             self._orphans[node] = None
 
+    def mark_seen(self, query: Query) -> None:
+        """Do not report the changes that a watched result has had so far, because its watchers have read it."""
+        self._changed_watched.pop(query, None)
+
     def reads_of(self, query: Query) -> Reads:
         """Return what the last run of a derivation read. Raises KeyError if there is no such result."""
         return self._nodes[query].reads()

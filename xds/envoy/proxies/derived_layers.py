@@ -4,7 +4,7 @@ engine --changed results--> DerivedLayers --deltas--> proxies that use a layer
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from xds.ecds.split import with_own_fields
@@ -14,6 +14,7 @@ from xds.envoy.plans.patched import patched_resource
 from xds.envoy.policies import meshtls
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
+from xds.envoy.resources.backends import Item
 from xds.model.identity import permissions
 from xds.model.inbound import Inbound
 from xds.model.transparent_proxy import Passthrough
@@ -100,12 +101,22 @@ class DerivedLayers:
 
     def set_items(self, layer: Layer, items: Iterable[Any]) -> None:
         """Make a layer consist of `items`: hold the added ones, release the removed ones, notify its proxies."""
-        added, removed = layer.plan(items)
+        self._exchange(layer, *layer.plan(items))
+
+    def replace_items(self, layer: Layer, items: Iterable[Item]) -> None:
+        """Like `set_items`, but keep the layer's items with other names."""
+        self._exchange(layer, *layer.replace(items))
+
+    def _exchange(self, layer: Layer, added: Mapping[Name, Item], removed: Mapping[Name, Item]) -> None:
         change = Change()
         for name, item in added.items():
             query = item.query
+            is_first = not self.holds(query)
             self._hold(layer, name, query)
             resource = self.value(query)
+            if is_first:
+                # Its first value counts as a change, with which all holders would be refreshed once more.
+                self._engine.mark_seen(query)
             if query not in self.failures:
                 self._put(layer, name, resource, change)
             elif name in removed and _access(removed[name].query) != _access(query):

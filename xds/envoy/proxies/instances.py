@@ -56,10 +56,12 @@ class Instances:
 
     def follow(self, choice: Query) -> None:
         """Update a shared inbound listener in all proxies that use it."""
+        if (query := self._layers.value(choice)) is None:
+            return
         for proxy in self._followers[choice]:
             # Its other listeners stay, because their next versions may not be derived yet.
-            changed = self.resolved(item for item in _items_of(proxy.plan) if choice_of(item.query) == choice)
-            self._layers.set_items(proxy.own, (*changed, *proxy.own.items.values()))
+            following = (item for item in _items_of(proxy.plan) if choice_of(item.query) == choice)
+            self._layers.replace_items(proxy.own, [item._replace(query=query) for item in following])
 
     def resolved(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield plan items, with each reference to a shared inbound listener replaced by its current query."""

@@ -37,12 +37,17 @@ class Layer:
 
     def plan(self, items: Iterable[Item]) -> tuple[dict[Name, Item], dict[Name, Item]]:
         """Replace the layer's plan items, and return (added, removed). A changed item appears in both."""
-        wanted: dict[Name, Item] = {}
-        for item in items:
-            wanted.setdefault((item.type_url, item.name), item)
+        wanted = _by_name(items)
         added = {name: item for name, item in wanted.items() if self.items.get(name) != item}
         removed = {name: item for name, item in self.items.items() if name in added or name not in wanted}
         self.items = wanted
+        return added, removed
+
+    def replace(self, items: Iterable[Item]) -> tuple[dict[Name, Item], dict[Name, Item]]:
+        """Like `plan`, but keep the items with other names."""
+        added = {name: item for name, item in _by_name(items).items() if self.items.get(name) != item}
+        removed = {name: self.items[name] for name in added if name in self.items}
+        self.items |= added
         return added, removed
 
     def put(self, name: Name, resource: Encoded) -> bool:
@@ -57,6 +62,14 @@ class Layer:
     def drop(self, name: Name) -> bool:
         """Remove the resource of a name. Returns whether there was one."""
         return self.resources.get(name[0], {}).pop(name[1], None) is not None
+
+
+def _by_name(items: Iterable[Item]) -> dict[Name, Item]:
+    """Return the first item of each name."""
+    named: dict[Name, Item] = {}
+    for item in items:
+        named.setdefault((item.type_url, item.name), item)
+    return named
 
 
 class Stack(Mapping[str, Encoded]):

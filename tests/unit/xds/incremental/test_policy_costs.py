@@ -15,6 +15,7 @@ from tests.support.peers import documents
 from tests.support.peers.documents import INSTANCES, MESH, PORT, Change
 from tests.support.xds.envoy.worlds import node, resource
 from xds import encode
+from xds.envoy.proxies import derived_layers
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import Delta
 
@@ -114,6 +115,15 @@ def test_an_inbound_access_log_policy_recomputes_no_outbounds() -> None:
         to_all("MeshTimeout", {"http": {"requestTimeout": "1s"}}, targetRef={"kind": "Dataplane"})
     )
     assert not PLANS & runs.keys() and runs["outbound._parts"] == SERVICES * SERVICES
+
+
+@pytest.mark.slow
+def test_a_new_shared_listener_is_given_to_each_instance_once() -> None:
+    mesh = Mesh()
+    with mock.patch.object(derived_layers, "with_own_fields", wraps=derived_layers.with_own_fields) as given:
+        for turn in (0, 1):
+            mesh.put(documents.access_log(turn, PROXIES).document)
+    assert given.call_count == 2 * PROXIES
 
 
 @pytest.mark.slow
