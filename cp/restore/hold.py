@@ -202,7 +202,7 @@ class RunningProxy:
         self._clusters = {
             name
             for name, cluster in snapshot.get(CLUSTER, {}).items()
-            if self.is_withheld(ENDPOINT, endpoints_of(cluster.body) or "")
+            if self.is_withheld(ENDPOINT, endpoints_of(cluster) or "")
         }
         return self._describe_endpoints(assignments)
 

@@ -5,22 +5,33 @@ from typing import Any
 
 from xds.demand_requests import LISTENERS_METADATA
 from xds.proto import msg
+from xds.types import Encoded
 
 
-@lru_cache(maxsize=4096)
-def _facts(cluster: bytes) -> tuple[str | None, bool]:
+def _facts_in(cluster: bytes) -> tuple[str | None, bool]:
     message: Any = msg("envoy.config.cluster.v3.Cluster").FromString(cluster)
     if not message.HasField("eds_cluster_config"):
         return None, False
     return str(message.eds_cluster_config.service_name or message.name), not message.health_checks
 
 
-def endpoints_of(cluster: bytes) -> str | None:
+# Not by the body, which each stream would have to copy and hash.
+@lru_cache(maxsize=4096)
+def _facts(cluster: Encoded) -> tuple[str | None, bool]:
+    return _facts_in(cluster.body)
+
+
+def endpoints_in(cluster: bytes) -> str | None:
+    """Like `endpoints_of`, for a serialized Cluster."""
+    return _facts_in(cluster)[0]
+
+
+def endpoints_of(cluster: Encoded) -> str | None:
     """Return the name under which a cluster subscribes to endpoints; None if it does not use EDS."""
     return _facts(cluster)[0]
 
 
-def is_warm_with_endpoints(cluster: bytes) -> bool:
+def is_warm_with_endpoints(cluster: Encoded) -> bool:
     """Whether a cluster can be used as soon as it has endpoints. With active health checks, it waits for the first."""
     return _facts(cluster)[1]
 

@@ -81,8 +81,8 @@ def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snaps
             if name in clusters.dirty or endpoints is None:
                 names.add(name)
                 continue
-            body = known[name].body
-            if not (endpoints.has_accepted(endpoints_of(body)) and is_warm_with_endpoints(body)):
+            cluster = known[name]
+            if not (endpoints.has_accepted(endpoints_of(cluster)) and is_warm_with_endpoints(cluster)):
                 names.add(name)
     return names | awaited
 

@@ -565,7 +565,7 @@ class Session(ABC):
     def _follow_up(self, changed: Sequence[Encoded], added: Sequence[Encoded]) -> None:
         """Schedule EDS responses for changed clusters, and for new ones whose endpoints the client subscribes to."""
         subscription = self._subscriptions.get(ENDPOINT) or self._add(ENDPOINT)
-        names = {endpoints_of(cluster.body) for cluster in changed}
+        names = set(map(endpoints_of, changed))
         if subscription.names:
-            names |= {endpoints_of(cluster.body) for cluster in added} & subscription.names
+            names |= set(map(endpoints_of, added)) & subscription.names
         subscription.follow(name for name in names if name is not None)

@@ -161,8 +161,11 @@ class Connections:
         elif isinstance(effect, Acked):
             connection.acknowledged_s = time.time()
             connection.is_running |= effect.type_url == CLUSTER
-        if isinstance(effect, Acked | Nacked):
-            self._note(stream.node.id, connection)
+        if not isinstance(effect, Send):
+            self._changed[stream.node.id] = None
+            # Only a NACK adds rejections.
+            if connection.rejected or isinstance(effect, Nacked):
+                self._count_rejections(stream.node.id, connection)
         if isinstance(effect, Acked) and effect.type_url == SECRET and connection.is_running:
             self.report_soon(stream.node.id)
 
@@ -171,9 +174,8 @@ class Connections:
         self._urgent[node_id] = None
         self.urgent.set()
 
-    def _note(self, node_id: str, connection: Connection) -> None:
-        """Mark a proxy's status as changed, and as urgent if its number of rejected resources has changed."""
-        self._changed[node_id] = None
+    def _count_rejections(self, node_id: str, connection: Connection) -> None:
+        """Mark a proxy's status as urgent if its number of rejected resources has changed."""
         rejected = sum(len(of_type.rejections) for of_type in connection.stream.status.types.values())
         if rejected != connection.rejected:
             connection.rejected = rejected

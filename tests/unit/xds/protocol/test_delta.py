@@ -39,7 +39,7 @@ from xds.limits import (
     TYPES_PER_STREAM_MAX,
 )
 from xds.proto import msg, serialize
-from xds.protocol.clusters import endpoints_of
+from xds.protocol.clusters import endpoints_in
 from xds.types import CLUSTER
 
 ALL = [CDS, LDS, RDS, EDS]
@@ -387,7 +387,7 @@ def test_a_cluster_update_resends_the_endpoints_of_its_eds_service_name() -> Non
 
 def test_a_static_cluster_has_no_eds_resource_name() -> None:
     static = msg("envoy.config.cluster.v3.Cluster")(name="A", type="STATIC")
-    assert endpoints_of(serialize(static)) is None
+    assert endpoints_in(serialize(static)) is None
 
 
 def test_deleted_endpoints_are_sent_as_an_empty_assignment_instead_of_a_removal() -> None:
