@@ -25,7 +25,8 @@ class Model(msgspec.Struct, frozen=True, rename="camel"):
     """The base of all request and response bodies.
 
     Unknown fields are ignored, so that a client can read the responses of a newer release. A field that is added to a
-    released response needs a default, so that a client can read those of an older one.
+    released response needs a default, so that a client can read those of an older one. So a command that prints
+    a body with `-o json` omits the fields that its release does not know.
     """
 
 

@@ -1,6 +1,7 @@
 /**
  * Starts the page. It is one function from the address and the API's responses to a tree of elements, which runs
  * again whenever one of them changes. docs/design/api.md says why it uses no library.
+ * A replica reads these files once, so restart it after a change.
  *
  *     core/        elements, the address, requests, the watch     frame/       what surrounds every view
  *     model/       services, proxies and calls of one mesh        map/         the map: groups, layout, drawing

@@ -1,4 +1,7 @@
-/** What may be typed at the cursor, by the JSON Schema of the document's kind. Pure. */
+/**
+ * What may be typed at the cursor, by the JSON Schema of the document's kind. Pure.
+ * It goes by indentation and parses no YAML, so nothing is completed inside `{…}`.
+ */
 import { pathText } from "../core/format.js";
 import { kindOf, outline } from "./outline.js";
 

@@ -1,6 +1,10 @@
 """The page about Terraform, with real replicas, the real OpenTofu or Terraform, and Kong's provider.
 
 TOFU and TERRAFORM are the paths of the two programs, and TERRAFORM_PROVIDER_KONG_MESH is that of the provider's binary.
+Without them the test is skipped, as in CI.
+
+We have no provider of our own, which would be a second copy of every schema, in Go. Nor do we hide computed labels from
+this one, because policies select by them. So the page works around its quirks.
 """
 
 import os

@@ -1,6 +1,9 @@
 """A person at the page, who finds things by their role and name, as a screen reader does.
 
 With RAFTMESH_SCREENSHOTS=docs/interfaces/gui, the tests save the pictures of docs/interfaces/gui.md there.
+They need Chromium, and with `-s` they also print the time that each question takes:
+
+    RAFTMESH_SCREENSHOTS=docs/interfaces/gui .venv/bin/pytest -m '' -s tests/e2e/gui
 """
 
 import contextlib
