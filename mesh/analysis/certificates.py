@@ -3,6 +3,9 @@
 They are recognized by their contents, so a new kind or field needs no declaration.
 
 A marker on each field could be forgotten. An expired certificate is not refused, because that would block a restore.
+
+The intermediates of an external CA are known only from the insights of the proxies for which they have signed. Asking
+the CA would not do: Vault returns the chain of its default issuer, which a role need not use.
 """
 
 import base64

@@ -55,6 +55,7 @@ CODES: dict[str, Code] = {
         "error",
         "start an instance; if the service is retired, remove the outbounds and routes that lead to it",
     ),
+    # It is only a warning if the service's calls are seen to continue: its proxies are merely cut off.
     "no-healthy-endpoint": Code("error", "start its proxies and applications, or delete their Dataplanes"),
     "not-reconnected": Code(
         "error",
@@ -105,6 +106,7 @@ CODES: dict[str, Code] = {
         "warning",
         "create that DNS record, or restart the ingress with --advertise and an address that resolves",
     ),
+    # A single burst, such as a port scan, is only a warning.
     "clients-turned-away": Code(
         "error",
         "give these clients a proxy, or let them call through a gateway; if they have one, check their redirection",
@@ -198,6 +200,7 @@ CODES: dict[str, Code] = {
         "declare the protocol that the application speaks (appProtocol or kuma.io/protocol), or tcp if its responses "
         "have more than 64 KiB of headers",
     ),
+    # At a gateway, only status 431 counts.
     "request-rejected": Code(
         "error",
         "let the caller send valid HTTP; for other protocols and their upgrades, declare the port as tcp",
@@ -206,6 +209,7 @@ CODES: dict[str, Code] = {
         "error",
         "check that the server is running, its address, and the firewalls on the way",
     ),
+    # Also for a mesh name that an application has looked up in vain for 5 s, which kuma-dp does not report.
     "name-not-resolved": Code("error", "correct the host name, or the DNS of the host that connects to it"),
     "passthrough-blocked": Code(
         "error",
@@ -239,6 +243,7 @@ CODES: dict[str, Code] = {
         "error",
         "check the rate limit service and its Redis, or raise rateLimitService.timeout",
     ),
+    # If a MeshRateLimit and a MeshGlobalRateLimit both apply, the first is named.
     "rate-limited": Code("error", "raise the limit, or make fewer calls"),
     "fault-injected": Code("error", "delete the MeshFaultInjection when the experiment is over"),
     "response-cut": Code("error", "raise the timeout; 0s means no limit"),
@@ -277,6 +282,7 @@ CODES: dict[str, Code] = {
         "if these calls are wanted, repeat `raftmesh dp install` on the server with --port PORT/tcp, or with "
         "--exclude-inbound-ports PORT to leave the port unprotected",
     ),
+    # It is an error while a caller with a proxy fails.
     "undeclared-address": Code(
         "warning",
         "if the address floats between the service's hosts, list it in `floatingAddresses` of a MeshService (`raftmesh "
@@ -287,6 +293,7 @@ CODES: dict[str, Code] = {
         "nothing, if the application opens these ports only now and then, as Galera does for a state transfer; "
         "otherwise check its configuration and its log",
     ),
+    # After 30 s it becomes a note, for ten minutes.
     "connections-drained": Code(
         "warning",
         "check that the clients have reconnected; raftmesh plan says beforehand whether a change closes connections",
@@ -402,6 +409,7 @@ CODES: dict[str, Code] = {
         "remove that port from the collector's inbounds, and exclude it from redirection (--exclude-inbound-ports); "
         "or declare it as tcp, and select it with a MeshTLS in mode Permissive",
     ),
+    # A collector's new address is tried within seconds, also without traffic.
     "telemetry-lost": Code(
         "warning",
         "check that it runs, that the proxies' hosts can reach this address, and that the policy has its protocol; "
@@ -411,6 +419,7 @@ CODES: dict[str, Code] = {
         "warning",
         "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",
     ),
+    # It disappears within three minutes after the second host's last attempt.
     "proxy-duplicated": Code(
         "warning",
         "stop the second host, or give it its own name and token, before it replaces the first; "
@@ -528,6 +537,7 @@ CODES: dict[str, Code] = {
     "no-outlier-detection": Code("info", "run raftmesh mesh update-defaults"),
     "ignored-field": Code("info", "correct or remove the field"),
     "selects-by-tag": Code("info", "select Dataplanes by their labels"),
+    # It becomes a warning if the failures continue. Attempts that a caller retried do not count.
     "role-moved": Code(
         "info", "nothing after a switchover; if it keeps moving, see the log of the application"
     ),

@@ -2,6 +2,10 @@
 
 Unlike in Alertmanager, there are no matchers. A silence keeps the code, subject, severity, instances and refused
 callers of one listed problem, and does not apply to a problem that exceeds them. So it hides nothing that is new.
+
+A zone counts the callers from outside it as one. Silences are stored as kinds without a path, so zone links copy
+them, `undo` and `sync` leave them alone, and nobody can forge an author. Each new one deletes the expired ones of its
+mesh, which bounds their number without a controller, and replaces its author's earlier silence of that problem.
 """
 
 from collections import defaultdict

@@ -1,4 +1,8 @@
-"""The calls of all callers, each counted once, and the services for which they count."""
+"""The calls of all callers, each counted once, and the services for which they count.
+
+Calls without a certificate come from `(other clients)`. Without mTLS, they are what the destination has received
+beyond the calls of the mesh, if that is over a quarter.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class Reason(StrEnum):
-    """Why a call failed. The values are part of the API; docs/observability/traffic.md explains each."""
+    """Why a call failed. The values are part of the API; docs/observability/traffic.md lists them."""
 
     # The caller's proxy did not try, or gave up.
     NO_ENDPOINTS = "no-endpoints"

@@ -4,6 +4,10 @@ The other end only explains calls that the caller has counted itself, to a desti
 
 A response header with the reason would be on the path of requests, visible to applications, and absent for TCP and
 handshakes. Series for each pair of instances would number the product of both.
+
+A vague failure is divided in proportion among the failures with that status which the destination saw. A failed
+handshake has no identity, and explains only a caller from whom the destination has accepted nothing. A 502, 503 or
+504 without the other end stays `unknown`, instead of being blamed on the application for one interval.
 """
 
 from collections import defaultdict

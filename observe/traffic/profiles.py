@@ -2,6 +2,9 @@
 
 The statistics stay as they were counted. Only the application's statuses can be expected, because a proxy's 503 means
 that the application was not reached.
+
+A profile is named after its service, so nothing is merged, and a role can grant it by name. A field of MeshService
+would be missing for external services, and Kuma would drop it. There is no profile for a path, a caller or a mesh.
 """
 
 import math

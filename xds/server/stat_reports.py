@@ -3,6 +3,8 @@
 Envoy makes a unary gRPC call for each report. Our runner sends its further reports on the same call, because opening
 and ending a call costs as much as counting a report. A report contains no node, so the proxy identifies itself in
 headers. A `StatSink` interprets the series.
+
+The token is checked for each report. An expired one is accepted only while the proxy is connected with it.
 """
 
 import asyncio

@@ -6,6 +6,9 @@
 
 Other workers and replicas report their `derive` as a trace of its own, with the same `raftmesh.index`. Spans hold
 names of resources and users; never contents, queries, headers or the messages of errors.
+
+An xDS response has no span, because one change would make thousands; the histogram `xds_delivery` has their times.
+Trace IDs are not written to the Raft log, which is why replicas share only the index.
 """
 
 import asyncio

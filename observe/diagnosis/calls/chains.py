@@ -2,6 +2,9 @@
 
 Proxies report at different times. While an outage begins or ends, their rates therefore differ widely, and one may show
 failures that another does not. Only the inbound and outbound counts of a single proxy are always consistent.
+
+If a service goes on working for more than a window while a dependency fails, both are listed, because the dependency
+seems optional. That includes a service that fails only once its cache has expired.
 """
 
 from collections import defaultdict

@@ -1,4 +1,7 @@
-"""The changes with which a problem may have begun: writes of resources, and proxies that joined or left. Pure."""
+"""The changes with which a problem may have begun: writes of resources, and proxies that joined or left. Pure.
+
+A kuma-dp that reconnects counts as a proxy that joined.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple

@@ -1,4 +1,10 @@
-"""Date the start and end of a cause from its edge's episodes of bad calls. Pure; times are Unix seconds."""
+"""Date the start and end of a cause from its edge's episodes of bad calls. Pure; times are Unix seconds.
+
+A problem that rests on past calls becomes unknown if a few calls have succeeded, and none has failed for three times
+as long as the failures lasted. It is resolved when the caller's requests succeed elsewhere, such as in another zone,
+and it explains no failures of its caller that begin later. Passthrough calls are only judged within the window,
+because no later success can be matched with them.
+"""
 
 from collections.abc import Sequence
 

@@ -2,6 +2,8 @@
 
 A condition replaces a problem only if all instances or callers in it have one. So a runner cannot hide the failures of
 other services' calls.
+
+A report has at most 16 conditions. Those of an unknown type are stored, but not listed.
 """
 
 from collections import defaultdict

@@ -3,6 +3,9 @@
 failures and slow calls --causes.py--.
 dead ends (destinations.py) ----------+--> equal causes are merged --> effects are folded into their causes
 problems of the state (mesh/analysis) --'                                --> severity, time and change
+
+In a large zone, a rule may get only some destinations, each with all its callers and inbounds. Merging, severity and
+blame run after every write, so they work on causes, and should not loop over edges.
 """
 
 from collections import defaultdict

@@ -1,6 +1,9 @@
 """Analyzes Dataplanes incrementally, with the engine that derives xDS configuration.
 
 They are most of all resources, and few writes concern more than a handful of them.
+
+The analyzers of policies are no derivations: they share lazily computed groups of proxies, whose reads cannot be
+attributed. Following each commit would cost CPU while nobody asks.
 """
 
 import logging

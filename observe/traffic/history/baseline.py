@@ -1,4 +1,8 @@
-"""The usual calls of one edge, as counts by outcome. Pure; counts.py describes the lanes of a count."""
+"""The usual calls of one edge, as counts by outcome. Pure; counts.py describes the lanes of a count.
+
+It covers about an hour, or more if calls are rare. If the successes per second have been above its mean for a minute
+and a half, as in the morning, that rate is the usual one.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterable

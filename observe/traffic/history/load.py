@@ -1,6 +1,8 @@
 """The usual load of an edge, and when it rose. Pure; times are Unix seconds.
 
 The baseline cannot tell that: it learns any rate as long as the calls succeed, even if those of other callers fail.
+
+The averages are not saved, so a surge that spans the restart of a replica is not named.
 """
 
 import math

@@ -1,4 +1,4 @@
-"""`raftmesh doctor --bundle`: an archive for a bug report, without secrets (docs/observability/bug-reports.md).
+"""`raftmesh doctor --bundle`: an archive for a bug report, without secrets (docs/observability/troubleshooting.md).
 
 It is made of ordinary requests, so it has only what its user may read. A request that fails is listed in missing.txt,
 and the others go on: a bundle is needed most when the control plane is not well.

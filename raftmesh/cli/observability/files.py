@@ -1,4 +1,8 @@
-"""The contents of the files that `raftmesh install observability` writes."""
+"""The contents of the files that `raftmesh install observability` writes.
+
+Only files are written, because users have their own Prometheus. A query for a renamed metric would silently show an
+empty graph, so a test runs them all against a real mesh.
+"""
 
 import json
 from collections.abc import Sequence

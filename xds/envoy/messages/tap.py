@@ -2,6 +2,8 @@
 
 Changing a logger drains the connections of its listener. So it is always there, and its filter reads Envoy's runtime,
 by default logging nothing. It has no credential either: its cluster adds the proxy's token.
+
+Envoy's tap filter would serve only one reader, and show all headers.
 """
 
 from functools import cache

@@ -4,6 +4,9 @@ Each statistic has one tag, whose value is the fields of a format below, joined 
 the control plane finds all that it knows about a series by one look-up (observe/traffic/counting/series.py).
 No field comes from a path or header. **Any change here drains the connections of every proxy,** unless it depends
 on a new flag of `Counting`, which a proxy gets only when it starts.
+
+A caller's series has no address, or there would be one for each instance; only failed attempts have one. Open TCP
+connections are counted by each cluster's gauge, because periodic log entries would appear in users' access logs, too.
 """
 
 from functools import cache, lru_cache

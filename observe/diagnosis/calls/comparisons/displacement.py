@@ -2,6 +2,9 @@
 
 A healthy service has 404s, redirects, expired tokens and clients that leave. A crawler can raise their share at will,
 but takes no success away. So they only count as far as the successes have fallen, both in share and in rate.
+
+Their rate alone would not do either, because it falls every evening. Clients that repeat bad calls until as many
+succeed as before look like a crawler, and so does a policy that wrongly rejects a small group of users.
 """
 
 from typing import Literal, NamedTuple

@@ -1,4 +1,7 @@
-"""Find the callers whose calls, retries or connections surged when a problem began. Pure."""
+"""Find the callers whose calls, retries or connections surged when a problem began. Pure.
+
+It looks at the problem's own service, and at the services that this one calls if they have many connections.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -5,6 +5,8 @@ count if they have taken the place of those that carried requests. Callers with 
 
 The counts come from a logger, because Envoy's `ssl.*` counters have no reasons. Many clients give up without a TLS
 alert, so empty connections count, too. Addresses and server names are no tags: anybody could create any number.
+
+If a gateway serves nobody, and its clients leave without saying why, the result is inconclusive.
 """
 
 from collections.abc import Iterator
