@@ -15,6 +15,9 @@ Fenced:
 - faults/test_replicas.py::test_store_guarantees_hold_if_a_leader_partition_outlasts_the_quorum_timeout
 Audited:
 - integration/process/test_audit_trail.py
+- e2e/bench/peers/test_lasting_history.py
+- unit/chaos/sim/schedules/test_directed.py::test_the_production_build_passes_every_scripted_fault_schedule[trail_after_snapshot]
+- integration/raftstore/simulated/test_simulation.py::test_invariants_hold_under_random_faults
 IncrementalEqualsFull:
 - unit/xds/incremental/test_incremental.py
 VersionEquality, NoPhantomDelete:
@@ -76,6 +79,7 @@ VersionsAgree:
 UpgradesFailNoRequest:
 - faults/test_outages.py::test_scenario[runner-upgrade-and-outage]
 - faults/test_outages.py::test_scenario[gateway-and-zone-proxy-upgrades]
+- faults/test_open_connections.py::test_an_old_envoy_of_the_previous_release_keeps_connections
 NeverBackwards:
 - faults/test_outages.py::test_scenario[restore-before-a-denial]
 - faults/test_outages.py::test_scenario[all-disks-are-reverted]
@@ -146,3 +150,27 @@ Unchanged Kubernetes manifests:
 - kubernetes/test_existing_meshes.py::test_declaring_protocols_and_migrating_identities_fails_no_request
 Calls that leave the mesh:
 - applications/test_outside_calls.py::test_the_guide_fails_no_request_when_the_server_and_then_the_name_server_stop
+The defaults of a new mesh:
+- e2e/howto/test_new_mesh.py
+- e2e/howto/test_first_call.py::test_quickstart_has_at_most_six_simple_commands
+- e2e/identity/test_export.py
+- integration/cli/resources/test_mistakes.py
+The migration from Kuma 3.0:
+- e2e/migration/test_running_mesh.py
+Zones under a Global of Kuma 2.14:
+- e2e/process/test_kuma_global.py::test_raftmesh_and_kuma_zones_share_services_under_a_kuma_global
+Application checks and roles:
+- applications/test_roles.py
+The same policy at a gateway and at a sidecar:
+- integration/policies/test_gateway_parity.py
+- unit/mesh/test_advice.py
+Files as editors save them:
+- unit/cli/test_saved_files.py
+The figures and statuses of the web UI:
+- e2e/gui/test_figures.py
+- e2e/gui/test_unknown.py
+The web UI with single sign-on and at Global:
+- e2e/gui/test_editor.py::test_with_single_sign_on_a_draft_outlasts_the_session
+- e2e/gui/test_editor.py::test_global_edits_its_own_resources_but_no_copy_from_a_zone
+The web UI behind a load balancer:
+- faults/test_load_balancers.py::test_api_clients_behind_load_balancers_keep_working
