@@ -106,7 +106,10 @@ class MeshGateway(Model):
 
 TRUSTED_HOPS = "raftmesh.io/trusted-hops"
 CALLING_MESH = "calling-mesh.raftmesh.io/"
-"""The prefix of the labels that name the meshes which may call the cross-mesh listeners."""
+"""The prefix of the labels that name the meshes which may call the cross-mesh listeners.
+
+Labels pass through Kuma, which a new field would not.
+"""
 _HOP_COUNTS = tuple("0123456789")
 
 

@@ -113,7 +113,11 @@ _CLUSTER_FIELDS: dict[str, tuple[str, ...]] = {}
 
 
 def only_for_clusters(kind: PolicyKind, *fields: str) -> None:
-    """Declare the policy fields (by JSON name) that affect only clusters, so that listeners and routes ignore them."""
+    """Declare the policy fields (by JSON name) that affect only clusters, so that listeners and routes ignore them.
+
+    A plan could instead name a cluster by its destination, but the clusters of one proxy would then be derived in
+    different slices, and be sent in as many responses.
+    """
     _CLUSTER_FIELDS[kind.name] = fields
 
 

@@ -4,6 +4,18 @@ A *general* policy selects proxies by their zone, namespace and type at most; a 
 names. A set names only the targeted policies, and stands for all general ones of its scope. So a new general policy
 changes no proxy's sets, only what is derived from them, once for all proxies. A proxy finds targeted policies in an
 index under its own labels and tags, so a new one is compared only with the proxies that it may select.
+
+These changes still cost in proportion to the mesh:
+
+- A new general policy with `to` is looked up once for each destination in use.
+- A policy that selects only by `sectionName`, wildcard tags, a MeshGateway or a route is compared with all proxies.
+  Builtin gateways and zone proxies compare themselves with each new policy.
+- An outbound log with the client's address, as in the default format, or with a TCP backend gives each proxy its own
+  listeners.
+- The first MeshFaultInjection that may select a server changes all HTTP outbounds, because clients then send
+  `x-kuma-tags`.
+- Instances share their inbound listeners, except with a MeshProxyPatch, a MeshGlobalRateLimit, a log through the
+  runner, or a TCP port with mTLS, whose statistics are named after the address.
 """
 
 from collections.abc import Iterable
