@@ -47,20 +47,16 @@ nav:
   - start/compose.md
   - start/*
 - Concepts:
-  - concepts/README.md
+  - concepts/glossary.md
   - concepts/proxies.md
   - concepts/readiness.md
   - concepts/services.md
-  - concepts/tags-and-labels.md
   - concepts/policies.md
   - concepts/transparency.md
   - concepts/connections.md
   - concepts/identity.md
-  - concepts/zones.md
-  - concepts/log.md
-  - concepts/glossary.md
+  - concepts/*
 - How-to guides:
-  - howto/README.md
   - Step by step:
     - howto/practice-cluster.md
     - howto/add-a-service.md
@@ -75,12 +71,9 @@ nav:
     - howto/upgrade.md
     - howto/why-a-request-fails.md
     - howto/update-defaults.md
-    - howto/*
+  - howto/*
 - Operations:
-  - operations/README.md
-  - operations/cluster.md
   - operations/membership.md
-  - operations/recovery.md
   - operations/backup.md
   - operations/proxies.md
   - operations/zones.md
@@ -92,28 +85,18 @@ nav:
     - observability/diagnosis.md
     - observability/traffic.md
     - observability/tap.md
-    - observability/monitoring.md
-    - observability/proxies.md
     - observability/*
 - Kubernetes:
-  - kubernetes/README.md
   - kubernetes/operations.md
-  - kubernetes/resources.md
   - kubernetes/sidecars.md
+  - kubernetes/pods.md
+  - kubernetes/resources.md
   - kubernetes/*
 - Security:
-  - security/profile.md
-  - security/identity.md
-  - security/ca-rotation.md
-  - security/external-authorities.md
   - security/tokens.md
   - security/roles.md
-  - security/confinement.md
-  - security/binding-policies.md
   - security/end-users.md
-  - security/opa.md
-  - security/audit.md
-  - security/encryption.md
+  - security/ca-rotation.md
   - security/*
   - SECURITY.md
 - Reference:
@@ -130,23 +113,12 @@ nav:
   - CHANGELOG.md
 - Internals:
   - design/README.md
-  - design/writes.md
+  - design/api.md
   - design/store.md
   - design/formats.md
   - design/xds.md
   - design/proxies.md
-  - design/connections.md
-  - design/hosts.md
-  - design/controllers.md
   - design/zones.md
-  - design/zone-calls.md
-  - design/kubernetes.md
-  - design/security.md
-  - design/traffic.md
-  - design/analysis.md
-  - design/rollouts.md
-  - design/api.md
-  - design/compose-test.md
   - design/*
   - design/guarantees.md
   - Development:

@@ -1,4 +1,4 @@
-"""The first call of the README, pasted as it is written, with the default ports and settings."""
+"""The guide to the first call, pasted as it is written, with the default ports and settings."""
 
 import json
 import re
@@ -8,11 +8,9 @@ import pytest
 
 from chaos.builders import dataplane, policy
 from raftmesh_base.json_types import Json
-from tests.support.howto.pages import Step, Terminal, steps, terminal
-from tests.support.paths import ROOT
+from tests.support.howto.pages import Step, Terminal, example, terminal
 
-README = (ROOT / "README.md").read_text()
-STEPS = list(steps(re.split(r"^## Your first call$", README, flags=re.MULTILINE)[1].partition("\n## ")[0]))
+STEPS = example("start/first-call.md")
 
 
 # The application of `db` speaks first, and writes a line for each connection.
@@ -24,13 +22,11 @@ while True:
         print("accepted", flush=True)
         connection.sendall(b"greeting\\n")
 """
-# Its name gives it precedence over the default policy.
-# The environment of the tests puts the whole checkout on the path.
 
 
 @pytest.fixture(scope="module")
 def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
-    """A terminal in which the README's steps have been followed."""
+    """A terminal in which the guide's steps have been followed."""
     assert STEPS[-1].shown
     with terminal(tmp_path_factory.mktemp("readme")) as opened:
         for step in STEPS:
@@ -117,7 +113,3 @@ def test_quickstart_has_at_most_six_simple_commands() -> None:
     commands = [line for step in STEPS for line in step.script.splitlines()]
     assert len(commands) <= 6
     assert not any(re.search(r"&&|& |[;|]|<<|\$\(", command) for command in commands)
-
-
-def test_docs_quickstart_has_the_same_steps_as_the_readme() -> None:
-    assert list(steps((ROOT / "docs/start/first-call.md").read_text())) == STEPS
