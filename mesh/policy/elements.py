@@ -25,7 +25,7 @@ from mesh.policy.merging.merge import hash_matches, leaves
 from mesh.policy.merging.outbound import outbound_entries
 from mesh.policy.merging.subset import subset_of
 from mesh.policy.metadata import Origin, Role, with_section
-from mesh.policy.precedence import descending, inbound_key, listed_key, outbound_key
+from mesh.policy.precedence import Rank, descending, inbound_key, listed_key, outbound_key
 from mesh.policy.values import MESH, Entry, Item, Source, target_of
 from mesh.reader import Reader
 from mesh.registry import POLICY_KINDS
@@ -111,19 +111,19 @@ class Element:
         return "Gateway" if is_gateway else "Sidecar"
 
     @cached_property
-    def listed_rank(self) -> tuple[Any, ...]:
+    def listed_rank(self) -> tuple[Rank, str, int]:
         """The precedence if the target does not count: by its policy, and then by its place there."""
-        return *listed_key(self.entry), self.policy.meta.name, self.entry.source.rule_index
+        return listed_key(self.entry), self.policy.meta.name, self.entry.source.rule_index
 
     @cached_property
     def outbound_rank(self) -> tuple[Any, ...]:
         """The precedence of a `to` entry for a destination that is a resource."""
-        return *outbound_key(self.entry), *self.listed_rank
+        return outbound_key(self.entry), self.listed_rank
 
     @cached_property
     def inbound_rank(self) -> tuple[Any, ...]:
         """The precedence of a `rules` entry."""
-        return *inbound_key(self.entry), *self.listed_rank
+        return inbound_key(self.entry), self.listed_rank
 
 
 def name_order(element: Element) -> tuple[Any, ...]:

@@ -27,10 +27,9 @@ from mesh.documents.federation import KEPT_FROM
 from mesh.kinds.base import required
 from mesh.limits import STATUS_FINDINGS_MAX
 from mesh.policy.binding import BINDABLE_KINDS, PERMISSION, TLS, binding_policies, describe
-from mesh.policy.elements import Element
+from mesh.policy.elements import Element, listed_order
 from mesh.policy.initial import is_default_policy
 from mesh.policy.matching.proxy import gateway_weight, item_of, proxy_in
-from mesh.policy.precedence import policy_key
 from mesh.proxies.coverage import count_unmeshed
 from mesh.proxies.selection import builtin_gateways
 from mesh.reader import Reader
@@ -323,7 +322,7 @@ def _remedy(own: Element, winners: set[Element]) -> str:
         return "a MeshHTTPRoute replaces the MeshTCPRoutes of its destination: move the backends there"
     if any(element.policy.meta == own.policy.meta for element in winners):
         return "a later element of a policy takes precedence: put the less specific one first"
-    return _precedence_remedy(own, max(winners, key=lambda winner: policy_key(winner.policy)))
+    return _precedence_remedy(own, max(winners, key=listed_order))
 
 
 def _precedence_remedy(own: Element, winner: Element) -> str:
@@ -331,7 +330,7 @@ def _precedence_remedy(own: Element, winner: Element) -> str:
     general = CODES["policy-overridden"].remedy
     if _is_default(winner) and winner.is_broad and not _is_default(own):
         return "it begins to count when you run `raftmesh cluster finish-upgrade`"
-    match policy_key(winner.policy).wins_by(policy_key(own.policy)):
+    match winner.listed_rank[0].wins_by(own.listed_rank[0]):
         case "origin":
             return f"a zone's policy takes precedence over Global's, whatever their names: {general}"
         case "role":
