@@ -479,9 +479,8 @@ class Rivalry:
         if policy.kind != "MeshCircuitBreaker" or not self._reader.list("ZoneEgress", ""):
             return
         for element in self.elements(policy):
-            if element.entry.target["kind"] == "MeshExternalService" and selects_all(
-                element.policy, "Sidecar"
-            ):
+            is_external = element.field == "to" and element.entry.target["kind"] == "MeshExternalService"
+            if is_external and selects_all(element.policy, "Sidecar"):
                 merged = self.merged(element)
                 effect.won.update(
                     (element.path, name) for name in element.settings if merged[name] is element

@@ -360,6 +360,15 @@ def test_a_backend_outside_the_namespace_of_a_route_is_not_said_to_be_missing() 
     assert "move the route to the system namespace" in of_backend.hint
 
 
+def test_an_overridden_inbound_circuit_breaker_has_a_status_in_a_zone_with_an_egress() -> None:
+    egress = {"type": "ZoneEgress", "name": "egress", "networking": {"address": "10.0.0.9", "port": 10002}}
+    first, second = (
+        policy("MeshCircuitBreaker", name, rules=[{"default": {"connectionLimits": {"maxRequests": limit}}}])
+        for name, limit in (("a", 1), ("b", 2))
+    )
+    assert status_of(world(egress, first, second), second).state == "Overridden"
+
+
 def competing_policy(number: int) -> Json:
     """Return one of several sorts of policies that select all proxies."""
     name = f"p{number}"
