@@ -46,7 +46,7 @@ from raftstore.types import Outcome, Txn
 _FROM_RECEIVER = (frames.Resume, frames.Applied, frames.Refused, frames.Digests, frames.Contents)
 
 # An older peer would misread some resources, for example inject a fault that names a header into all requests.
-_OLDEST_PEER = (0, 6)
+OLDEST_PEER = (0, 6)
 # A peer of release 0.6.0 withholds such faults unless this is announced.
 _FEATURES = ("fault-headers",)
 
@@ -229,7 +229,7 @@ class Session:
             raise ProtocolError("hello: sent twice")
         if hello.zone != self._zone:
             raise ProtocolError(f"hello: the zone is {hello.zone!r}; this link belongs to {self._zone!r}")
-        if () < parse_version(hello.release) < _OLDEST_PEER:
+        if () < parse_version(hello.release) < OLDEST_PEER:
             raise ProtocolError(
                 f"hello: the peer runs raftmesh {hello.release:.20}, which is too old; upgrade it"
             )

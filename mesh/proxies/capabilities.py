@@ -285,6 +285,13 @@ def release_of(versions: object, program: str) -> Release:
     return (int(match[1]), int(match[2])) if match else UNKNOWN_RELEASE
 
 
+def own_release_of(metadata: Mapping[str, Any]) -> Release:
+    """Return the release of our runner from a proxy's node metadata; UNKNOWN_RELEASE for kuma-dp."""
+    listed = metadata.get("features")
+    is_own_runner = isinstance(listed, list | tuple) and OWN_RUNNER in listed
+    return release_of(metadata.get("version"), "kumaDp") if is_own_runner else UNKNOWN_RELEASE
+
+
 def runner_flags(facts: Mapping[str, bool]) -> list[str]:
     """Return the flags that our runner announces, given those that its host and options turn on or off."""
     chosen = dict.fromkeys((OWN_RUNNER, DELTA, STRICT_INBOUND_PORTS, REUSE_PORT, TCP_LOGS), True) | dict(

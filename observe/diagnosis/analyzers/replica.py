@@ -12,17 +12,21 @@ from cp.membership.admission import awaits_vote, is_voter
 from cp.membership.promotion import VOTERS_MIN
 from cp.net import descriptors
 from cp.pki.encryption.rotation import member_ids
+from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.rollouts.mtls_rollout import waiting_messages
 from cp.runtime.settings.security_profile import is_strict
 from cp.runtime.view.cluster_version import target_of, upgrade_blockers
 from cp.runtime.view.unreadable import REMEDY, describe_unreadable
+from kds.rules.receiver import parse_version
 from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
+from mesh.proxies.capabilities import own_release_of
+from mesh.proxies.insights import PROXIES, recorded_metadata
 from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
 from mesh.view import View
@@ -137,6 +141,31 @@ def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
             )
     if unreadable:
         yield replica_check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
+
+
+@analyzer("upgrade", needs=Needs.REPLICA)
+def check_proxy_releases(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the connected proxies whose runner is of a newer release than a replica."""
+    members = [member for member in replica.status.members if parse_version(member.release)]
+    # Zones and their proxies are upgraded before Global, which serves none of them.
+    if replica.config.mode == "global" or not members:
+        return
+    # A proxy may move to any replica.
+    oldest = min(members, key=lambda member: parse_version(member.release))
+    release = parse_version(oldest.release)[:2]
+    newer = [
+        insight.name
+        for kind in PROXIES
+        for insight in replica.view.list(kind)
+        if is_open(newest(insight)) and own_release_of(recorded_metadata(insight)) > release
+    ]
+    if newer:
+        text = (
+            f"{oldest.id} runs raftmesh {oldest.release}, which is older than the runner of {some_of(newer)}"
+        )
+        harm = "a proxy's TCP ports are drained whenever it moves between an old and a new replica"
+        remedy = "upgrade all replicas before any further proxy: `raftmesh docs howto/upgrade`"
+        yield replica_check("upgrade", "warning", f"{text}; {harm}; {remedy}")
 
 
 @analyzer("clock", needs=Needs.REPLICA)

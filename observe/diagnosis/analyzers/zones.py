@@ -6,7 +6,9 @@ from cp.runtime.settings.schema import Config
 from cp.services.host_addresses import LOOKUP_S_MAX
 from cp.zones.links import known_links, why_waiting
 from kds.budget import EXCEEDED
+from kds.events.session import OLDEST_PEER
 from kds.link_status import count_of, holder_of, permissions_of
+from kds.rules.receiver import parse_version
 from kds.rules.sharing import list_withheld
 from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
 from mesh.analysis.proxy_state import untrusted_zones
@@ -18,6 +20,7 @@ from mesh.records import LINK_STATUS, ZONE_PERMISSIONS
 from mesh.records.links import LinkStatus
 from mesh.view import View
 from observe.diagnosis.inputs import ClusterState, Replica, replica_check
+from raftmesh_api.version import BASED_ON_KUMA, version
 
 
 @analyzer("zone-not-trusted", needs=Needs.CLUSTER)
@@ -99,6 +102,33 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
                     "zones", "warning", f"{text}; stop it, or give it its own name (multizone.zone.name)"
                 )
             yield from _check_blocked_resources(reader, link)
+
+
+@analyzer("upgrade", needs=Needs.REPLICA)
+def check_zone_releases(replica: Replica) -> Iterator[Diagnostic]:
+    """Report the zones of an older release than Global or of an unsupported Kuma, and a Global that is too old."""
+    is_global = replica.config.mode == "global"
+    for link in known_links(replica.config, replica.view):
+        release = parse_version(link.peer_version)[:2]
+        # The link has never connected, or the peer is a development build.
+        if not any(release):
+            continue
+        peer = f"zone {link.zone}" if is_global else "Global"
+        runs = f"{peer} runs {'Kuma' if link.protocol == 'kds' else 'raftmesh'} {link.peer_version:.20}"
+        remedy = "upgrade it: `raftmesh docs howto/upgrade`"
+        if link.protocol == "kds":
+            if release < parse_version(BASED_ON_KUMA)[:2]:
+                text = f"{runs}, which is not supported, and may misread resources"
+                yield replica_check(
+                    "upgrade", "warning", f"{text}; upgrade it to Kuma {BASED_ON_KUMA} or newer"
+                )
+        elif release < OLDEST_PEER:
+            yield replica_check(
+                "upgrade", "error", f"{runs}, whose link raftmesh {version()} refuses; {remedy}"
+            )
+        elif is_global and release < parse_version(version())[:2]:
+            text = f"{runs}, which is older than Global's {version()}, so Global's next release may refuse it"
+            yield replica_check("upgrade", "warning", f"{text}; {remedy}")
 
 
 def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Diagnostic]:

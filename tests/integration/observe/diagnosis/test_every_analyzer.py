@@ -45,7 +45,7 @@ from tests.support.cp.worker import OPEN, Api, ApiFactory
 from tests.support.identity.documents import identity, inline, permission, root, trust
 from tests.support.kubernetes import derived
 from tests.support.kubernetes.custom_resources import CONNECTED, GLOBAL
-from tests.support.mesh.analysis.documents import NOON, insight
+from tests.support.mesh.analysis.documents import NOON, insight, runner_insight
 from tests.support.mesh.gateways import mesh_gateway
 from tests.support.policies.binding import UNENFORCED, binding
 from tests.support.xds.model.other_zones import ingress
@@ -586,6 +586,17 @@ EXAMPLES = {
         fault=with_members(*(Member(name, "", "follower", True) for name in "ab")),
     ),
     "check_upgrade": Example("upgrade", "is not finished", stored=[records.CLUSTER_VERSION.resource(2)]),
+    "check_proxy_releases": Example(
+        "upgrade", "older than the runner of web", stored=[WEB, runner_insight("web", "99.0.0")]
+    ),
+    "check_zone_releases": Example(
+        "upgrade",
+        "zone west runs raftmesh 0.5.0",
+        stored=[
+            records.LINK_STATUS.resource(LinkStatus("west", protocol="events", peer_version="0.5.0"), "west")
+        ],
+        environ=GLOBAL,
+    ),
     "check_clock": Example("clock", "600 s ahead", fault=skew_clock),
     "check_security_profile": Example("profile", "unsafe defaults"),
     "check_held_proxies": Example(

@@ -4,6 +4,7 @@ from typing import Any
 
 from chaos.stored_resources import view_of
 from mesh.analysis.topology import Topology, topology_of
+from mesh.proxies.capabilities import DELTA, runner_flags
 from raftmesh_base.json_types import Json
 
 MESH = {"type": "Mesh", "name": "default"}
@@ -27,6 +28,12 @@ def insight(name: str, **stream: Any) -> Json:
     """The insight of a proxy that connected at NOON."""
     streams = [{"id": "1", "connectTime": NOON, **stream}]
     return {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": streams}
+
+
+def runner_insight(name: str, release: str, *, is_own: bool = True, **stream: Any) -> Json:
+    """The insight of a proxy that our runner of a release has started, or else kuma-dp."""
+    metadata = {"features": runner_flags({}) if is_own else [DELTA]}
+    return insight(name, version={"kumaDp": {"version": release}}, **stream) | {"metadata": metadata}
 
 
 def timeout(name: str, duration: str, to: str = "") -> Json:
