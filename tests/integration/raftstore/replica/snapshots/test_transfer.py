@@ -12,7 +12,6 @@ import pytest
 
 from chaos.waiting import eventually
 from raftstore import limits
-from raftstore.errors import StoreError
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.replica.snapshots.receiving import Offer
 from raftstore.service.embedded import EmbeddedStore
@@ -24,8 +23,17 @@ STALL_AT_BYTES = 4 * limits.MIB
 
 @pytest.fixture
 async def three(tmp_path: Path) -> AsyncIterator[Replicas]:
-    made = Replicas(tmp_path, 3, snapshot_entries=100_000, keep_entries=5)
+    """Three replicas whose leader changes only if a test stops it or hands over.
+
+    They share one event loop. With the default timeouts, a pause of a busy machine would cause an election.
+    """
+    timeouts = {"election_timeout_min_s": 20.0, "election_timeout_max_s": 40.0}
+    made = Replicas(tmp_path, 3, snapshot_entries=100_000, keep_entries=5, **timeouts)
     await made.start()
+    first = made.running["n1"].core
+    await eventually(lambda: all(map(first.links.connected, ("n2", "n3"))), "the replicas are connected")
+    first.node.election_deadline = 0.0
+    first.wake()
     yield made
     await made.close()
 
@@ -39,9 +47,6 @@ async def behind(three: Replicas) -> tuple[Replica, str, int]:
     for start in range(0, 80, 10):
         several = (leader.submit(put(f"w{start + n}", block)) for n in range(10))
         outcomes = await asyncio.gather(*several)
-    # All replicas share this event loop, so on a busy machine these writes can cause an election.
-    leader = await three.leader()
-    await read(leader, outcomes[-1].index)
     await leader.admin.snapshot()
     assert leader.core.wal.first_index > 5
     return leader, away.id, outcomes[-1].index
@@ -67,6 +72,12 @@ async def stalled_transfer(three: Replicas, leader: Replica, away: str) -> Async
         receiver = replica.core.transfers.receiver
         await eventually(lambda: receiver.written > 3 * limits.MIB, "some of it has arrived")
         yield replica
+
+
+async def hand_over(leader: Replica, other: Replica) -> None:
+    assert leader.core.node.transfer_leadership(other.id) == ""
+    leader.core.wake()
+    await eventually(lambda: other.core.node.is_leader, "the other leads")
 
 
 async def test_a_lagging_follower_installs_a_snapshot_and_resumes_replication(three: Replicas) -> None:
@@ -108,9 +119,7 @@ async def test_a_follower_catches_up_from_the_new_leaders_snapshot_after_an_inte
     await other.admin.snapshot()
     assert other.core.wal.first_index > 5
     async with stalled_transfer(three, leader, away) as replica:
-        while not other.core.node.is_leader:
-            with contextlib.suppress(StoreError):  # a busy machine may not hand over in time
-                await (await three.leader()).admin.transfer(other.id)
+        await hand_over(leader, other)
     records, _ = await read(replica, last.index)
     assert len(records) == 82 and replica.core.compactor.index >= index
     equal = "it holds what the new leader holds"
@@ -152,12 +161,11 @@ async def test_a_new_leader_with_the_same_snapshot_resumes_the_transfer_at_its_o
     )
     assert await other.admin.snapshot() == leader.core.compactor.index
     assert other.core.wal.first_index > 5
+    # The former leader sends until its next tick. A chunk behind the dropped ones would make the follower disconnect.
     async with stalled_transfer(three, leader, away) as replica:
-        assert leader.core.node.transfer_leadership(other.id) == ""
-        leader.core.wake()
-        await eventually(lambda: other.core.node.is_leader, "the other leads")
-    outcome = await other.submit(put("meanwhile"))
-    records, _ = await read(replica, outcome.index)
+        await hand_over(leader, other)
+        outcome = await other.submit(put("meanwhile"))
+        records, _ = await read(replica, outcome.index)
     assert len(records) == 82 and leader.core.links.connected(away)
     assert replica.core.machine.state.digest() == other.core.machine.state.digest()
     assert resumed_at(caplog) > limits.MIB
