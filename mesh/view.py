@@ -14,7 +14,7 @@ and the changes since, and patches that tuple at the next read.
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -303,8 +303,10 @@ class View:
             return View(index, self._records, self._kinds, self._entries, self.unreadable), _NO_CHANGES
         kinds, index_changes = _group_changes(real)
         records = self._records.with_changes({key: new for key, (_, new) in real.items()})
-        lists = _apply(self._kinds, kinds, _next_list)
-        indexes = _apply(self._entries, index_changes, _next_listed)
+        lists = self._kinds.with_changes(
+            {name: _next_list(self._kinds.get(name), members) for name, members in kinds.items()}
+        )
+        indexes = _next_entries(self._entries, index_changes)
         return View(index, records, lists, indexes, self.unreadable), _changes(real, kinds, index_changes)
 
     def with_unreadable(self, unreadable: Mapping[ResourceKey, Unreadable]) -> View:
@@ -355,19 +357,21 @@ def _index_changes(
         changed[come][key] = True
 
 
-def _apply[T](
-    groups: Map[Any, T],
-    changed: Mapping[Any, Mapping[Any, Any]],
-    following: Callable[[T | None, Mapping[Any, Any]], T | None],
-) -> Map[Any, T]:
-    """Return a map of groups with the changes to their members applied, and without groups that became empty.
+def _next_entries(listings: Map[IndexKey, _Listed], changes: _IndexChanges) -> Map[IndexKey, _Listed]:
+    """Return the secondary indexes after some changes, without the index keys that list nothing any more.
 
-    Args:
-        following: Returns a group after the changes to its members. None stands for an empty group.
+    Many index keys list the same resources, such as those for the mesh, zone and origin of Dataplanes. They share one
+    set for as long as they get the same changes.
     """
-    return groups.with_changes(
-        {name: following(groups.get(name), members) for name, members in changed.items()}
-    )
+    results: dict[tuple[Any, ...], _Listed | None] = {}
+    following = {}
+    for index_key, changed in changes.items():
+        listed = listings.get(index_key)
+        step = (listed, *changed.items())
+        if step not in results:
+            results[step] = _next_listed(listed, changed)
+        following[index_key] = results[step]
+    return listings.with_changes(following)
 
 
 def _next_list(bucket: _Bucket | None, changed: Mapping[Any, Any]) -> _Bucket | None:

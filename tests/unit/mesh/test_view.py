@@ -3,12 +3,14 @@
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.stored_resources import unvalidated
+from mesh import view as views
 from mesh.resource import Resource, ResourceKey
 from mesh.view import INDEXES, Changes, View
 
@@ -199,3 +201,17 @@ def test_concurrent_list_calls_from_several_threads_all_return_every_resource() 
                 assert len(view.list("Dataplane", "m")) == 1000 + 4 * index
     finally:
         sys.setswitchinterval(interval)
+
+
+def test_index_keys_that_have_listed_the_same_resources_diverge_with_their_changes() -> None:
+    proxies = [dataplane(f"p{number:02}", "m1", ("web",), {"a": "1", "b": "1"}, 1) for number in range(40)]
+    keys = tuple(proxy.key for proxy in proxies)
+    view = View.of(proxies)
+    relabelled = dataplane("p00", "m1", ("web",), {"a": "1"}, 2)
+    with mock.patch.object(views, "_next_listed", wraps=views._next_listed) as updated:
+        view, _ = view.with_changes(1, [(keys[-1], None)])
+    # One set has all 40 Dataplanes, and one has only the deleted one.
+    assert updated.call_count == 2
+    view, _ = view.with_changes(2, [(relabelled.key, relabelled)])
+    assert view.lookup("by_label", "Dataplane", "m1", "a", "1") == keys[:-1]
+    assert view.lookup("by_label", "Dataplane", "m1", "b", "1") == keys[1:-1]
