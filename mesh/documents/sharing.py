@@ -9,11 +9,12 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.dataplane_networking import Inbound, Outbound
+from mesh.kinds.proxies.dataplane_networking import Networking
 
-# By their encoding, because tags cannot be hashed. An entry goes with the last resource that has it.
-_INBOUNDS: WeakValueDictionary[bytes, Inbound] = WeakValueDictionary()
-_OUTBOUNDS: WeakValueDictionary[bytes, Outbound] = WeakValueDictionary()
+# For the hash of a list of inbounds or outbounds, the networking that was last decoded with it. A tuple itself cannot
+# be referenced weakly, and strong references would keep the lists of deleted Dataplanes.
+_LAST_WITH: WeakValueDictionary[int, Networking] = WeakValueDictionary()
+_SHARED_FIELDS = ("inbound", "outbound")
 _encode = msgspec.json.Encoder().encode
 
 
@@ -26,6 +27,13 @@ def shared_spec(spec: Any) -> Any:
     """Return an equal spec. A Dataplane then has the same inbounds and outbounds as the other instances."""
     if not isinstance(spec, Dataplane) or (networking := spec.networking) is None:
         return spec
-    inbounds = [_INBOUNDS.setdefault(_encode(inbound), inbound) for inbound in networking.inbound]
-    outbounds = [_OUTBOUNDS.setdefault(_encode(outbound), outbound) for outbound in networking.outbound]
-    return replace(spec, networking=replace(networking, inbound=tuple(inbounds), outbound=tuple(outbounds)))
+    hashes = {field: hash((field, _encode(getattr(networking, field)))) for field in _SHARED_FIELDS}
+    shared = {}
+    for field, hashed in hashes.items():
+        last = _LAST_WITH.get(hashed)
+        if last is not None and getattr(last, field) == getattr(networking, field):
+            shared[field] = getattr(last, field)
+    networking = replace(networking, **shared)
+    for hashed in hashes.values():
+        _LAST_WITH[hashed] = networking
+    return replace(spec, networking=networking)

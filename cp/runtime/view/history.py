@@ -23,6 +23,7 @@ from raftstore.types import Commit
 # persistent maps. An event adds itself, its resource without the value, and further paths.
 _COMMIT_BYTES, _EVENT_BYTES = 2_000, 1_500
 # A value is kept as JSON and decoded. The latter has about as many bytes, and this many more for each object and list.
+# Parts that Dataplanes share count in full for each.
 _CONTAINER_BYTES = 50
 # Dropped entries are freed once they make up more than 1/_DROPPED_SHARE of the list.
 _DROPPED_SHARE = 200

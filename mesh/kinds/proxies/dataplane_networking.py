@@ -54,8 +54,7 @@ class Health(Model):
     ready: bool = False
 
 
-# mesh/documents/sharing.py has weak references to inbounds and outbounds, for which msgspec requires `gc`.
-class Inbound(Model, gc=True, weakref=True):
+class Inbound(Model):
     """A port on which the proxy receives traffic for its application.
 
     Attributes:
@@ -125,7 +124,7 @@ class BackendRef(Model):
     labels: Labels | None = None
 
 
-class Outbound(Model, gc=True, weakref=True):
+class Outbound(Model):
     """A local port through which the application calls a service, for proxies without transparent proxying.
 
     Attributes:
@@ -242,7 +241,8 @@ class Listener(Model):
         return section_of(self.name, self.port)
 
 
-class Networking(Model):
+# mesh/documents/sharing.py has weak references to it, for which msgspec requires `gc`.
+class Networking(Model, gc=True, weakref=True):
     """The proxy's addresses and ports.
 
     Attributes:

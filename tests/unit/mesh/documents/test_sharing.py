@@ -19,13 +19,13 @@ def test_instances_have_the_same_inbounds_and_outbounds_only_if_these_are_equal(
     first, second, other = (
         stored(*given).spec.networking for given in (("a", "db"), ("b", "db"), ("c", "api"))
     )
-    assert first.inbound[0] is second.inbound[0] is other.inbound[0]
-    assert first.outbound[0] is second.outbound[0]
-    assert first.outbound[0] != other.outbound[0]
+    assert first.inbound is second.inbound is other.inbound
+    assert first.outbound is second.outbound
+    assert first.outbound != other.outbound
 
 
 def test_a_part_is_freed_with_its_last_dataplane() -> None:
     last = stored("a", "called-once")
-    outbound = weakref.ref(last.spec.networking.outbound[0])
+    networking = weakref.ref(last.spec.networking)
     del last
-    assert outbound() is None
+    assert networking() is None

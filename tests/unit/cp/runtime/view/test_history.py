@@ -65,6 +65,13 @@ def test_history_evicts_commits_over_its_byte_limit_but_keeps_the_latest() -> No
     assert [c.index for c in history.after(5)] == [6]
 
 
+def unlike_others(version: int) -> Resource:
+    document = dataplane(version % 10, 1_000)
+    for port in (*document["networking"]["inbound"], *document["networking"]["outbound"]):
+        port["port"] += 10 * version
+    return resource(document)
+
+
 def long_route() -> Resource:
     document = route(0, 0).document
     document["spec"]["to"][0]["rules"] *= 100
@@ -75,7 +82,8 @@ def long_route() -> Resource:
 @pytest.mark.parametrize("kind", ["Dataplane", "MeshHTTPRoute"])
 def test_history_memory_stays_near_its_byte_limit_even_if_every_version_is_listed(kind: str) -> None:
     limit, stored = 1_000_000, [resource(dataplane(number, 1_000)) for number in range(1_000)]
-    rewritten = stored[:10] if kind == "Dataplane" else [long_route()]
+    # Dataplanes share their equal parts, so the limit is only reached by versions that have none.
+    rewritten = [unlike_others(number) for number in range(400)] if kind == "Dataplane" else [long_route()]
     live = LiveView(MemoryStore())
     live.view, live.ready = View.of(stored), True
     live.history = History(live.view, bytes_max=limit)
