@@ -5,6 +5,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from cp.services.hostnames import names_of
+from cp.services.instances import instance_of
 from cp.services.limits import LISTED_MEMBERS_MAX
 from cp.services.proxies import Behind, Ports, proxies_behind
 from mesh.admission.labels import ZONE_INGRESS_LISTENER
@@ -28,7 +29,13 @@ from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource
 from xds.engine import Context, derivation
 from xds.model.identity.server_identities import certified_behind
-from xds.model.inputs.endpoints import Selector, dataplane_endpoints, multi_zone_members, service_selector
+from xds.model.inputs.endpoints import (
+    Selector,
+    candidates,
+    dataplane_endpoints,
+    multi_zone_members,
+    service_selector,
+)
 from xds.model.inputs.facts import mesh_facts
 from xds.model.inputs.roles import local_role
 from xds.model.inputs.slots import slot_table
@@ -80,7 +87,7 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
         proxies = proxies_behind(ctx, mesh, selector, target_ports(ctx, mesh, name))
         if selector.service:
             proxies = _with_switching_identities(ctx, mesh, name, proxies)
-        certified = has_mtls and (_is_tls_ready(ctx, mesh, name) or certified_behind(ctx, mesh, selector, ""))
+        certified = has_mtls and (_is_tls_ready(ctx, mesh, name) or _are_certified(ctx, mesh, selector))
         return Found(
             names.addresses,
             names.generators,
@@ -163,6 +170,20 @@ def issues_certificates(ctx: Context, mesh: str) -> bool:
     """Return whether proxies of a mesh get certificates: from its CA, or by a MeshIdentity."""
     settings = mesh_facts(ctx, mesh)
     return (settings is not None and bool(settings.ca)) or bool(MESH_IDENTITY.list(ctx, mesh))
+
+
+@derivation
+def _are_certified(ctx: Context, mesh: str, selector: Selector) -> bool:
+    """Return whether all proxies that a selector matches have certificates."""
+    match MESH_IDENTITY.list(ctx, mesh):
+        case [only] if (
+            only.spec.provider is not None and only.status is not None and only.status.trust_domain
+        ):
+            # The IDs that the instances announce can only be from this issuer, so they need not be derived again.
+            instances = (instance_of(ctx, mesh, name) for name in candidates(ctx, mesh, selector))
+            if all(instance is not None and instance.profile.spiffe_ids for instance in instances):
+                return True
+    return certified_behind(ctx, mesh, selector, "")
 
 
 @derivation

@@ -470,10 +470,26 @@ def test_a_restart_does_not_examine_the_certificates_of_a_service_that_is_ready_
     )
     world.settle()
     assert world.document("MeshService", "web")["status"]["tls"] == {"status": "Ready"}
-    assert world.generators.runs["server_identities.has_certificate"]
+    assert world.generators.runs["statuses._are_certified"]
     world.generators = Generators(CONFIG, world.view)
     assert world.settle() == 0
-    assert not world.generators.runs["server_identities.has_certificate"]
+    assert not world.generators.runs["statuses._are_certified"]
+
+
+@pytest.mark.parametrize(("workloads", "status"), [(["web", "web"], "Ready"), (["web", ""], "NotReady")])
+def test_a_single_identity_certifies_a_service_if_it_has_an_id_for_each_instance(
+    workloads: list[str], status: str
+) -> None:
+    spec = {"selector": {"dataplane": {}}, "provider": BUNDLED}
+    identity = {"type": "MeshIdentity", "name": "all", "spec": spec, "status": {"trustDomain": "example"}}
+    instances = [
+        dataplane(f"web-{number}", 80, labels={"kuma.io/workload": workload} if workload else {})
+        for number, workload in enumerate(workloads)
+    ]
+    world = World(MESH, identity, *instances)
+    world.settle()
+    assert world.document("MeshService", "web")["status"]["tls"] == {"status": status}
+    assert bool(world.generators.runs["server_identities.has_certificate"]) == (status == "NotReady")
 
 
 def test_service_tls_status_is_ready_only_once_all_proxies_have_certificates() -> None:
