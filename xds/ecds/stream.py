@@ -159,6 +159,9 @@ class FilterDiscovery:
         is_first = self._whole is None
         self._whole = snapshot
         self.snapshot = {**snapshot, **self._served}
+        # Most changes are of endpoints or clusters.
+        if not is_first and not any(delta.type_url in self._served for delta in deltas):
+            return
         updates = {SECRET: self._update_secret, LISTENER: self._update_listener, ROUTE: self._update_routes}
         for type_url, update in updates.items():
             for name in snapshot.get(type_url, ()) if is_first else _names_in(deltas, type_url):

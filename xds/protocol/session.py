@@ -384,9 +384,11 @@ class Session(ABC):
         status.ack_seconds = now - response.sent_at
         status.rejections = subscription.rejected.entries
         if response.upserts or response.removed:
-            for other, reasons in REJECTED_BECAUSE_OF.items():
-                if subscription.type_url in reasons and other in self._subscriptions:
-                    self._subscriptions[other].rejected.related_accepted(now)
+            for other in self._ordered:
+                if other.rejected.entries and subscription.type_url in REJECTED_BECAUSE_OF.get(
+                    other.type_url, ()
+                ):
+                    other.rejected.related_accepted(now)
         return Acked(subscription.type_url, tuple(response.upserts), response.removed, status.ack_seconds)
 
     def _nacked(self, subscription: Subscription, response: InFlight, message: str, now: float) -> Effect:

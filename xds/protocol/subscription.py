@@ -302,13 +302,15 @@ class Subscription:
             content = ResponseContent([], [])
             for name in sorted(self.suspects[0] if self.suspects else self.dirty):
                 resource = resources.get(name)
-                if resource is None and (successor := self._successor(name, resources)) is not None:
+                if resource is not None and self.wants(name):
+                    self._add_upsert(content, name, resource, blocked)
+                elif resource is None and (successor := self._successor(name, resources)) is not None:
                     self.replaced |= {name}
                     if name in self.forced or not is_switching(name):
                         assignment = successor.fallback or renamed_assignment(successor, name)
                         self._add_upsert(content, name, assignment, blocked)
                 else:
-                    self._add_name(content, name, resource, removals, blocked)
+                    self._add_absent(content, name, removals)
             if content or not self.suspects:
                 return content
             self.suspects.pop(0)
@@ -319,18 +321,10 @@ class Subscription:
             return None
         return resources.get(counterpart(name))
 
-    def _add_name(
-        self,
-        content: ResponseContent,
-        name: str,
-        resource: Encoded | None,
-        removals: bool,
-        blocked: Blocked,
-    ) -> None:
+    def _add_absent(self, content: ResponseContent, name: str, removals: bool) -> None:
+        """Handle a name that the client does not want, or that has no resource."""
         if not self.wants(name):
             self._forget(name)
-        elif resource is not None:
-            self._add_upsert(content, name, resource, blocked)
         elif self.type_url in (SECRET, FILTER):
             self._skip(name)
         elif name not in self.has:
@@ -355,10 +349,10 @@ class Subscription:
         self.rejected.drop((name,))
 
     def _add_upsert(self, content: ResponseContent, name: str, resource: Encoded, blocked: Blocked) -> None:
-        is_needed = self.has.get(name) != resource.version and not self.rejected.refuses(
-            name, resource.version
+        is_needed = name in self.forced or (
+            self.has.get(name) != resource.version and not self.rejected.refuses(name, resource.version)
         )
-        if name not in self.forced and not is_needed:
+        if not is_needed:
             self.dirty.discard(name)
         elif blocked is NOTHING_BLOCKED or not blocked(resource):
             content.upserts.append(resource)
@@ -377,13 +371,13 @@ class Subscription:
     def sent(self, content: ResponseContent, nonce: str, now: float) -> None:
         """Record that a response was sent, and now awaits its ACK."""
         upserts = {resource.name: resource.version for resource in content.upserts}
-        before = {name: self.has[name] for name in upserts if self._known(name)}
+        before = {name: had for name in upserts if (had := self.has.get(name, UNKNOWN)) != UNKNOWN}
         self.in_flight.append(InFlight(nonce, upserts, before, tuple(content.removed), now))
         self.owed = False
         if self.suspects and not self.exchanged:
             self.suspects.pop(0)
-        if added := [name for name in upserts if name not in self.has]:
-            self.never_accepted = self.never_accepted.union(added)
+        if len(before) < len(upserts):
+            self.never_accepted = self.never_accepted.union(name for name in upserts if name not in self.has)
         self.has.update(upserts)
         for name in content.removed:
             self.has.pop(name, None)
