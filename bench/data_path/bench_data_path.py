@@ -57,7 +57,7 @@ DEFAULT_CASES = (*INSTANCES, "remote", "connection", "balancing", "placement", "
 ROUND_TRIP_S = 0.05
 REQUESTS_PER_TURN = 1000
 CONNECTIONS_PER_TURN = 80
-# Up to release 0.3.0, a caller resumes a TLS session, but only at the instance that began it.
+# A side that resumes TLS sessions can do so only at the instance that began them, so the number of instances matters.
 TCP_INSTANCES = {"one-instance": 1, "three-instances": 3}
 
 type Meshes = Mapping[str, BenchMesh]

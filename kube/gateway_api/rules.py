@@ -76,7 +76,10 @@ def connection_backends(rules: Sequence[Rule], resolve: Resolve) -> list[Json]:
 
 
 def timeout_of(rule: Rule) -> str:
-    """Return the shorter of a rule's `request` and `backendRequest` timeouts; "0s" for no limit, "" if unset."""
+    """Return the shorter of a rule's `request` and `backendRequest` timeouts; "0s" for no limit, "" if unset.
+
+    `backendRequest` limits the whole request, because a timeout for each try would replace the mesh's retries.
+    """
     given = [timeout for timeout in (rule.timeouts.request, rule.timeouts.backend_request) if timeout]
     return min(given, key=lambda timeout: parse_ns(timeout) or float("inf"), default="")
 

@@ -8,6 +8,8 @@ keep a record in the API server, which they change with optimistic concurrency. 
 
 A replica without data waits. Either a leader with a quorum admits it, and it is rebuilt without voting
 (raftstore/membership/readmission.py); or the record shows that no volume has data, and the first pod founds a cluster.
+
+The replicas do this themselves, because an operator process would be a second program to install.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -3,6 +3,8 @@
 The log stays their owner, so that commands can rotate and revoke. The leader mirrors each to a Kubernetes Secret in
 Kuma's format. A log that begins, or begins anew after a recovery, first gets the secrets that it lacks: the mirrored
 ones, and those that Kuma has left. Only then does the control plane create keys (cp/initial_resources.py).
+
+All secrets are mirrored, because a signing key that came back without its revocation list would revive tokens.
 """
 
 import base64

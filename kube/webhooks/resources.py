@@ -1,6 +1,9 @@
 """The webhooks for custom resources and Secrets: each write is planned as `raftmesh apply` would, and not committed.
 
 The object reaches the log when it is read from the API server (kube/source).
+
+The computed labels are added for `kubectl get`, and for a way back to Kuma. No owner reference is added, so that
+deleting a Mesh deletes no object of a manifest.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""The features that once needed `Mesh.mtls` carry requests in the README's mesh."""
+"""The features that depend on mTLS carry requests in the README's mesh, which has a MeshIdentity."""
 
 import asyncio
 from collections import Counter

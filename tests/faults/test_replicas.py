@@ -73,7 +73,7 @@ async def test_fault(fault: Fault, size: int, harness: MeshHarness) -> None:
 async def test_store_guarantees_hold_if_a_leader_partition_outlasts_the_quorum_timeout(
     harness: MeshHarness,
 ) -> None:
-    """Release 0.4.0 fails this: after that wait, it rejected writes because of its stale view."""
+    """After that wait, the isolated leader must not reject writes because of its stale view."""
     (partition,) = (fault for fault in FAULTS if fault.name == "partition-leader")
     assert await violations_of(partition, 3, harness, fault_s=4 * INDEX_WAIT_S) == []
 

@@ -73,7 +73,7 @@ def parameters_of(seed: int) -> Parameters:
         parameters = replace(
             parameters, membership=0.02, spares=max(parameters.spares, 1 - parameters.observers)
         )
-    # The seeds that once failed end in other digits, so they keep their schedules.
+    # Chosen by the last digit, and not by a random value, so that the seeds of regression tests keep their schedules.
     if seed % 10 in (5, 8, 9):
         return replace(parameters, revert=0.1, move=0.002, stop=0.001, crash=0.001, corruption=0.0)
     if rng.random() < 0.25:

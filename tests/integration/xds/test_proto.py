@@ -77,7 +77,7 @@ def test_no_generated_module_is_imported() -> None:
 
 
 def test_threads_can_load_the_same_messages_at_once() -> None:
-    """A plan derives in a thread, and once made the derivation of the whole mesh fail after a restart."""
+    """A plan derives in a thread, so after a restart it loads messages at the same time as the mesh's derivation."""
     script = f"""
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -86,7 +86,7 @@ async def test_connecting_to_a_global_without_the_event_service_raises_not_suppo
 
 @pytest.mark.slow
 async def test_digest_comparison_on_an_idle_link_does_not_wait_for_the_next_bookmark() -> None:
-    """The questions, answers and acknowledgements of an idle link once waited for the next bookmark."""
+    """The questions, answers and acknowledgements of an idle link are sent at once."""
     async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
         index = await one.write(MESH, *(timeout(f"t{number}") for number in range(100)))
         for link in (zone.link("east", is_global=False) for _ in range(2)):

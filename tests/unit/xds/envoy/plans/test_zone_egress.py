@@ -144,7 +144,7 @@ def test_egress_rbac_denies_all_when_the_mesh_forbids_external_service_access_by
 
 
 def test_egress_configuration_does_not_depend_on_the_zone_egress_switch() -> None:
-    """When `routing.zoneEgress` was switched on, requests once failed until the egress had its configuration, too."""
+    """Otherwise, when `routing.zoneEgress` is switched on, requests would fail until the egress has followed."""
     documents = (EXTERNAL, *FAR)
     assert config(*documents, settings={"mtls": MTLS}) == config(*documents)
 
