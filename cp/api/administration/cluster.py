@@ -213,7 +213,11 @@ async def download_backup(request: web.Request, context: Context) -> web.StreamR
 
 
 async def _record_backup(context: Context) -> None:
-    """Write the time of a backup to the log. The backup is valid even if that fails."""
+    """Write the time of a backup to the log. The backup is valid even if that fails.
+
+    The record says only that a whole backup was sent, not that its file was kept. It follows the backup, so a restored
+    cluster knows only of earlier ones.
+    """
     record = LAST_BACKUP.resource(int(context.live.clock.now()))
     try:
         await context.store.submit(
