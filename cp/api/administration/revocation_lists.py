@@ -1,4 +1,8 @@
-"""Write the revocation lists (cp/auth/revocations.py) for requests that are authorized."""
+"""Write the revocation lists (cp/auth/revocations.py) for requests that are authorized.
+
+A mesh owner may not write its list directly, not even to add entries. It could omit the mark of an owner's entry, or
+give the Secret a label that keeps it from the zones.
+"""
 
 import asyncio
 import base64

@@ -95,6 +95,7 @@ class History:
                 self.departed.appendleft(last)
         last_ms = self._entries[-1].time_ms if len(self) else self._base_time_ms or 0
         time_ms = max((event.time_ms for event in commit.events), default=0)
+        # A new leader's clock may be slow, but `index_at` needs times that never decrease.
         self._entries.append(Entry(commit, view, size, max(last_ms, time_ms)))
         self._bytes += size
         while len(self) > self._commits_max or (self._bytes > self._bytes_max and len(self) > 1):

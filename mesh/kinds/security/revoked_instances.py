@@ -3,6 +3,9 @@
 A revoked instance is an entry in the token revocation list of its mesh (cp/auth/revocations.py), so it reaches other
 zones like a revoked token. Kuma treats it as an unknown token ID.
 
+In a certificate with tags, the ID is one more `kuma://` URI, which external CAs already sign. Applications see it in
+`x-forwarded-client-cert`.
+
 An entry is `instance:ZONE:NAME:POD_UID:close`, or ends in `:keep` if open connections are kept. Its parts are
 percent-encoded. `:owner` is appended if its author is not an administrator.
 """

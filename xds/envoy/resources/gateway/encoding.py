@@ -108,6 +108,7 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
     }
     # The filters of all host names are turned off here, and each virtual host turns its own on again. Envoy updates
     # routes and filters separately, so this also names those that no policy has added. An unknown one runs for all.
+    # So a listener that is newer than its routes refuses too much, and never too little.
     draft["typed_per_filter_config"] = _switch_filters(value.listeners, {"disabled": True})
     transparency.remove_marks(draft)
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
