@@ -394,8 +394,9 @@ async def forwarded_headers(call: Call) -> str:
         Difference(
             HTTP_AWARE,
             Observation("some added"),
-            "Proxies add headers that begin with `x-forwarded-`, `x-envoy-` or `x-kuma-`, and `x-request-id` if a "
-            "policy reads it. They carry the caller's identity, and connect logs with traces.",
+            "Proxies add headers that begin with `x-forwarded-`, `x-envoy-` or `x-kuma-`. Gateways and egresses "
+            "always add `x-request-id`, and a sidecar with Envoy 1.40 does so if a policy reads it. These headers "
+            "carry the caller's identity, and connect logs with traces.",
             "Sign a list of headers, not all that arrive.",
         )
     ],
