@@ -133,6 +133,12 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
         assert traffic.tally.failed == failed, list(traffic.tally.failures)
 
 
+def without_relay(service: Service) -> Service:
+    """The service with an Envoy that connects to the replicas itself. With a cache, its runner would."""
+    service.proxy.command.append("--no-cache")
+    return service
+
+
 async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
     """Envoy's connections to a replica for health and traffic, its open streams, and its completed reports."""
     _, clusters = await admin.request("GET", "/clusters")
@@ -154,7 +160,7 @@ async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
 async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
     cluster: LocalMesh, api: Api, fault: str
 ) -> None:
-    service = cluster.services[0]
+    service = without_relay(cluster.services[0])
     add_probe(cluster, service)
     # Written by a user: a Dataplane that its proxy registered is deleted if its replica is cut off.
     path = f"/meshes/default/dataplanes/{service.name}"
@@ -199,7 +205,7 @@ async def test_health_and_traffic_share_a_connection_and_leave_a_failed_replica(
 
 @pytest.mark.long
 async def test_reports_reach_the_last_replica_without_a_quorum(cluster: LocalMesh, api: Api) -> None:
-    service = cluster.services[0]
+    service = without_relay(cluster.services[0])
     await cluster.start_service(service, api)
     admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
 
