@@ -1,10 +1,9 @@
 """Configure the h2 library's HTTP/2 state machine with our limits, and reduce its memory per connection."""
 
-from collections.abc import Buffer, Iterator
+from collections.abc import Iterator
 
 from h2.config import H2Configuration
 from h2.connection import H2Connection
-from h2.events import Event, PingReceived
 from h2.settings import ChangedSetting, SettingCodes, Settings
 
 from xds import limits
@@ -24,9 +23,6 @@ _OWN_SETTINGS = Settings(
 )
 _DEFAULTS = dict(Settings(client=True))
 _KNOWN = frozenset(SettingCodes)
-# The headers of these frames: length, type, flags and stream. Eight opaque bytes follow.
-_PING, _PING_ACK = bytes.fromhex("000008 06 00 00000000"), bytes.fromhex("000008 06 01 00000000")
-_PING_BYTES = len(_PING) + 8
 
 
 class H2Server(H2Connection):
@@ -38,20 +34,6 @@ class H2Server(H2Connection):
     def __init__(self) -> None:
         super().__init__(_CONFIG)
         self.local_settings, self.remote_settings = _OWN_SETTINGS, _ClientSettings()
-
-    def receive_data(self, data: Buffer) -> list[Event]:
-        """Like h2's, with a short cut for a lone PING, which each proxy sends every few seconds.
-
-        A ping changes no state (RFC 9113, 6.7), and h2's objects for it cost more than reading and answering it.
-        """
-        received, buffer = bytes(data), self.incoming_buffer
-        is_ping = len(received) == _PING_BYTES and received.startswith(_PING)
-        # The same bytes could be the middle of another frame, or interrupt a block of headers.
-        if not is_ping or buffer._data or buffer._headers_buffer or buffer._preamble:
-            return super().receive_data(received)
-        opaque = received.removeprefix(_PING)
-        self._data_to_send += _PING_ACK + opaque
-        return [PingReceived(ping_data=opaque)]
 
     def release(self) -> None:
         """Break h2's reference cycle, so that this object is freed without a full garbage collection."""

@@ -75,40 +75,6 @@ async def test_control_frame_floods_close_the_connection_with_enhance_your_calm(
 
 
 @virtual
-async def test_lone_pings_bypass_the_parser_but_not_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CONTROL_FRAMES_MAX", 10)
-    client = Client()
-    parsed: list[object] = []
-    parse = client.server.h2._receive_frame
-    monkeypatch.setattr(
-        client.server.h2, "_receive_frame", lambda frame: parsed.append(frame) or parse(frame)
-    )
-    pings = [bytes([number]) * 8 for number in range(10)]
-    for ping in pings[:5]:
-        client.h2.ping(ping)
-        client.flush()
-    assert [answer.ping_data for answer in client.got(events.PingAckReceived)] == pings[:5]
-    assert not parsed
-    for ping in pings[5:]:
-        if not client.closed:
-            client.h2.ping(ping)
-            client.flush()
-    assert client.got(events.ConnectionTerminated)[0].error_code == ErrorCodes.ENHANCE_YOUR_CALM
-
-
-@virtual
-async def test_a_part_of_a_request_that_looks_like_a_ping_is_not_answered() -> None:
-    client = Client()
-    client.h2.ping(bytes(8))
-    ping = client.h2.data_to_send()
-    client.h2.send_data(1, grpc_message(ping))
-    client.server.data_received(client.h2.data_to_send().removesuffix(ping))
-    client.server.data_received(ping)
-    assert await client.call.read() == ping
-    assert not client.got(events.PingAckReceived)
-
-
-@virtual
 async def test_the_window_opens_only_while_the_handler_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONNECTION_SLICE_S", 3600)  # it is measured in real time
     client, message = Client(), grpc_message(bytes(limits.FRAME_BYTES - 5))
