@@ -3,6 +3,8 @@
 A join token is signed with the key of its mesh, and revoked like a dataplane token. Two types of records exist
 until it has expired: one counts its uses, and one for each name says which machine has it. A use writes both in one
 transaction, conditional on their versions, so replicas that race cannot exceed the count or give a name twice.
+
+A token does not make the ports of its hosts permissive, because one MeshTLS does that.
 """
 
 import hashlib
