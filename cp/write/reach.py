@@ -8,21 +8,25 @@ import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
+from itertools import product
 from typing import Any
 
 import msgspec
 
+from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.analysis.status.population import Population
 from mesh.documents.plain_values import plain
-from mesh.indexes import ANY_PROXY, target_term
-from mesh.kinds.proxies.pods import workload_name
+from mesh.indexes import ANY_PROXY, inbound_addresses, target_term
+from mesh.kinds.base import required
+from mesh.kinds.proxies.pods import KUBERNETES, is_pod, workload_name
+from mesh.policy.binding import PERMISSION
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name
-from mesh.proxies.insights import insight_key, recorded_metadata
+from mesh.proxies.insights import insight_key, recorded_capabilities, recorded_metadata
 from mesh.proxies.installed_hosts import is_installed
 from mesh.proxies.selection import dataplanes_of, is_redirected, is_selected, telling_labels
 from mesh.registry import KINDS, ROUTE_KINDS
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, ENV, SERVICE_TAG, Resource, ResourceKey
 from mesh.view import Change, View
 from mesh.work import pause_point
 from xds.config_source import NodeInfo
@@ -34,6 +38,10 @@ type Twins = Mapping[ResourceKey, Sequence[Resource]]
 # A service is known by the first part of its name, which is the same in tags, references and the copies of zones.
 _STEM = re.compile(r"[^._]*")
 _BY_NAME = ("MeshService", "MeshServiceSubset", "MeshExternalService")
+# The kinds that decide which instances a service has.
+_OF_ENDPOINTS = ("Dataplane", "MeshService")
+# With more changes of them, most of a mesh is usually reached, and the selection would only add to the cost.
+_ENDPOINT_CHANGES_MAX = 100
 
 
 class _AnyService(Exception):
@@ -45,12 +53,14 @@ def reached_dataplanes(before: View, after: View, changes: Sequence[Change], mes
     services: set[str] = set()
     selected: set[ResourceKey] = set()
     names = _Names(before, after, mesh)
+    others = [key for key, _ in changes if not KINDS[key.kind].is_policy]
     try:
         for key, new in changes:
-            if not KINDS[key.kind].is_policy:
-                raise _AnyService
-            for policy in filter(None, (before.get(*key), new) if key.mesh == mesh else ()):
-                services |= names.concerned_by(policy, selected)
+            if KINDS[key.kind].is_policy and key.mesh == mesh:
+                for policy in filter(None, (before.get(*key), new)):
+                    services |= names.concerned_by(policy, selected)
+        if others:
+            services |= _Endpoints(before, after, mesh, names).concerned_by(others, selected)
         services = names.with_routes(services)
     except _AnyService:
         return before.list("Dataplane", mesh)
@@ -94,7 +104,7 @@ class _Names:
         # The tag may also be that of an external service.
         services = {stem_of(term[1])}
         for key in keys:
-            services.update(self._served_by(key))
+            services.update(self.served_by(required(self._view.get(*key))))
         return services
 
     def with_routes(self, services: set[str]) -> set[str]:
@@ -132,7 +142,7 @@ class _Names:
         references = [outbound.backend_ref for outbound in networking.outbound if outbound.backend_ref]
         tags = [outbound.service for outbound in networking.outbound if not outbound.backend_ref]
         tags += [inbound.service for inbound in networking.inbound]
-        if is_redirected(self._view, dataplane):
+        if _has_implied_outbounds(self._view, dataplane):
             proxying = networking.transparent_proxying
             # An installed host also learns services that it calls by address.
             if proxying is None or proxying.reachable_backends is None or is_installed(self._view, dataplane):
@@ -146,6 +156,29 @@ class _Names:
             if reference.kind not in _BY_NAME or not name or self._stem_of(reference.kind, name) in services:
                 return True
         return any(tag == "*" or stem_of(tag) in services for tag in tags)
+
+    def served_by(self, dataplane: Resource) -> Iterator[str]:
+        """Yield the services that a Dataplane is an instance of, before or after the change."""
+        tags = [pair for tag_set in dataplane.spec.tag_sets for pair in tag_set.items()]
+        tags += ((SERVICE_TAG, role) for role in dataplane.spec.roles)
+        yield from (stem_of(value) for tag, value in tags if tag == SERVICE_TAG)
+        yield stem_of(workload_name(dataplane.labels))
+        pairs = {*tags, *dataplane.selectable_labels.items(), (DISPLAY_NAME, dataplane.name)}
+        for view, pair in product(self._views, pairs):
+            for selecting in view.lookup("by_selected", self._mesh, *pair):
+                service = view.get(*selecting) if selecting.kind == "MeshService" else None
+                if service is not None and is_selected(service, dataplane):
+                    yield stem_of(service.display_name)
+
+    def called_by(self, dataplane: Resource) -> set[str]:
+        """Return the services that a sidecar calls."""
+        if _has_implied_outbounds(self._view, dataplane):
+            raise _AnyService
+        services = set()
+        for outbound in dataplane.spec.networking.outbound:
+            reference = outbound.backend_ref
+            services |= self._referenced(plain(reference)) if reference else {stem_of(outbound.service)}
+        return services
 
     @property
     def _has_only_mesh_services(self) -> bool:
@@ -187,17 +220,79 @@ class _Names:
                 services |= self._destinations(plain(route.spec.to or ()))
         return services
 
-    def _served_by(self, key: ResourceKey) -> Iterator[str]:
-        dataplane = self._view.get(*key)
-        assert dataplane is not None
-        tags = [pair for tag_set in dataplane.spec.tag_sets for pair in tag_set.items()]
-        yield from (stem_of(value) for tag, value in tags if tag == SERVICE_TAG)
-        yield stem_of(workload_name(dataplane.labels))
-        for pair in (*tags, *dataplane.labels.items(), (DISPLAY_NAME, dataplane.name)):
-            for selecting in self._view.lookup("by_selected", self._mesh, *pair):
-                service = self._view.get(*selecting) if selecting.kind == "MeshService" else None
-                if service is not None and is_selected(service, dataplane):
-                    yield stem_of(service.display_name)
+
+class _Endpoints:
+    """Finds what the changes of Dataplanes and MeshServices affect. Methods raise _AnyService if they cannot tell."""
+
+    def __init__(self, before: View, after: View, mesh: str, names: _Names) -> None:
+        self._view = before
+        self._views = before, after
+        self._mesh = mesh
+        self._names = names
+
+    def concerned_by(self, keys: Sequence[ResourceKey], selected: set[ResourceKey]) -> set[str]:
+        """Return the services whose instances and callers the changes affect. Adds further proxies to `selected`."""
+        if len(keys) > _ENDPOINT_CHANGES_MAX:
+            raise _AnyService
+        if any(key.kind not in _OF_ENDPOINTS or key.mesh != self._mesh for key in keys):
+            raise _AnyService
+        # All calls of a mesh carry tags as soon as a MeshFaultInjection may select some proxy.
+        if any(view.count("MeshFaultInjection", self._mesh) for view in self._views):
+            raise _AnyService
+        services: set[str] = set()
+        called: set[str] = set()
+        for key in keys:
+            versions = [found for view in self._views if (found := view.get(*key)) is not None]
+            for resource in versions:
+                concerned_by = self._of_dataplane if key.kind == "Dataplane" else self._of_service
+                services.update(concerned_by(resource, selected))
+            # A proxy that stays may get another identity or other outbounds, and its servers may then deny it.
+            if key.kind == "Dataplane" and len(versions) == len(self._views):
+                called.update(*map(self._names.called_by, versions))
+        # A denial also covers the other identities of the denied proxies.
+        for permission in self._view.list(PERMISSION, self._mesh):
+            if any(rule.default.deny for rule in permission.spec.rules):
+                services |= self._names.concerned_by(permission, selected)
+        if called:
+            called = self._names.with_routes(called)
+            selected.update(self._names.instances(called))
+        selected.update(
+            dataplane.key
+            for dataplane in self._view.list("Dataplane", self._mesh)
+            # A transparent proxy also gets the addresses and names of services that it does not list.
+            if _has_implied_outbounds(self._view, dataplane)
+            or not called.isdisjoint(map(stem_of, dataplane.spec.services + dataplane.spec.roles))
+        )
+        return services
+
+    def _of_dataplane(self, dataplane: Resource, selected: set[ResourceKey]) -> Iterator[str]:
+        networking, labels = dataplane.spec.networking, dataplane.labels
+        if networking is None or networking.gateway is not None or networking.listeners:
+            raise _AnyService
+        if is_pod(dataplane) or labels.get(ENV) == KUBERNETES or ZONE_EGRESS_LISTENER in labels:
+            raise _AnyService
+        selected.add(dataplane.key)
+        # The instances of a workload share rate limits.
+        selected.update(self._view.lookup("dataplane_by_workload", self._mesh, workload_name(labels)))
+        yield from self._names.served_by(dataplane)
+        # An unreachable proxy stops being an endpoint when another one takes its address and port.
+        for address in inbound_addresses(dataplane):
+            for key in self._view.lookup("dataplane_by_address", *address):
+                yield from self._names.served_by(required(self._view.get(*key)))
+
+    def _of_service(self, service: Resource, selected: set[ResourceKey]) -> Iterator[str]:
+        yield from (stem_of(service.name), stem_of(service.display_name))
+        for dataplane in dataplanes_of(self._view, service):
+            selected.add(dataplane.key)
+            yield from self._names.served_by(dataplane)
+
+
+def _has_implied_outbounds(view: View, dataplane: Resource) -> bool:
+    """Return whether a proxy may get outbounds that its Dataplane does not declare."""
+    if dataplane.spec.networking is None or is_redirected(view, dataplane):
+        return True
+    insight = view.get(*insight_key(dataplane.key))
+    return insight is not None and recorded_capabilities(insight).binds_outbounds
 
 
 def _stem_of_stored(view: View, mesh: str, kind: str, name: str) -> str:

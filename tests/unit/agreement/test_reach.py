@@ -8,12 +8,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from chaos import builders
 from chaos.builders import policy
 from cp.runtime.settings.schema import Config
 from cp.write import impact as impact_module
 from cp.write.impact import Derivation, Impact, meshes_of
+from cp.write.reach import reached_dataplanes
+from mesh.proxies.capabilities import BIND_OUTBOUNDS
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, Resource
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource
 from mesh.view import Change, View
 from observe.traffic.edges import Target, Values
 from observe.traffic.effects import Effects
@@ -86,6 +89,72 @@ def random_changes(view: View, chance: random.Random) -> Iterator[tuple[View, li
         yield view.with_changes(view.index, deletions)[0], [(found.key, found) for found in group]
 
 
+def endpoint_changes(view: View, chance: random.Random) -> Iterator[tuple[View, list[Change]]]:
+    """Yield the deletion, creation and edits of one Dataplane and one MeshService, each in both directions."""
+    for kind in ("Dataplane", "MeshService"):
+        one, other = chance.sample(view.list(kind), 2)
+        specs = [other.spec]
+        if kind == "Dataplane":
+            own, others = one.spec.networking, other.spec.networking
+            edits = [{"address": "10.98.0.1"}, {"outbound": others.outbound}, {"inbound": others.inbound}]
+            networking = msgspec.structs.replace(own, **chance.choice(edits))
+            specs.append(msgspec.structs.replace(one.spec, networking=networking))
+        for new in (None, *(dataclasses.replace(one, spec=spec, version=one.version + 1) for spec in specs)):
+            yield view, [(one.key, new)]
+            yield view.with_changes(view.index, [(one.key, new)])[0], [(one.key, one)]
+
+
+def sparse_mesh(chance: random.Random) -> View:
+    """Return a mesh whose services have few callers each. In a complete world, every change reaches all proxies."""
+    names = [f"s{number}" for number in range(12)]
+
+    def reference(name: str) -> Json:
+        return {"kind": "MeshService", "name": name, "port": 80}
+
+    mesh = documents.settings()[0] | {"name": "default", "meshServices": {"mode": "Everywhere"}}
+    found = [
+        mesh,
+        builders.mesh_service("by-label", selector={"dataplaneLabels": {"matchLabels": {"team": "a"}}}),
+    ]
+    for number, name in enumerate(names):
+        found.append(builders.mesh_service(name, vip=f"241.0.0.{number + 1}"))
+        for instance in range(chance.randint(1, 2)):
+            called = chance.choice([*names, "by-label"])
+            outbound = chance.choice([{"backendRef": reference(called)}, {"tags": {SERVICE_TAG: called}}])
+            networking: Json = {"outbound": [{"port": 20000, **outbound}]}
+            if chance.random() < 0.1:
+                networking = {"transparentProxying": {"redirectPortInbound": 1, "redirectPortOutbound": 2}}
+            labels = {"team": chance.choice("abcdefgh")}
+            address = f"10.0.{instance}.{number}"
+            found.append(
+                builders.dataplane(
+                    f"{name}-{instance}",
+                    address=address,
+                    service=name,
+                    protocol="http",
+                    labels=labels,
+                    networking=networking,
+                )
+            )
+        allowed = [
+            {"spiffeID": {"type": "Exact", "value": f"spiffe://default/{caller}"}}
+            for caller in chance.sample(names, 8)
+        ]
+        selector = {"kind": "MeshSubset", "tags": {SERVICE_TAG: name}}
+        found.append(
+            policy("MeshTrafficPermission", name, targetRef=selector, rules=[{"default": {"allow": allowed}}])
+        )
+    for name in chance.sample(names, 2):
+        backends = [reference(backend) | {"weight": 1} for backend in chance.sample(names, 2)]
+        rule = {
+            "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+            "default": {"backendRefs": backends},
+        }
+        to = [{"targetRef": {"kind": "MeshService", "name": name}, "rules": [rule]}]
+        found.append(policy("MeshHTTPRoute", name, to=to))
+    return worlds.view_of(found)
+
+
 def assert_complete(view: View, changes: Sequence[Change], config: Config) -> bool:
     """Compare the check with one that derives every proxy. Returns whether the change breaks a call."""
     seen = all_calls(view, config)
@@ -107,6 +176,21 @@ def test_the_check_equals_a_full_derivation_in_random_meshes(pytestconfig: pytes
         config = msgspec.convert({"multizone": {"zone": {"name": zone}}}, Config)
         for before, changes in random_changes(with_twins(view), random.Random(seed)):
             assert_complete(before, changes, config)
+
+
+@pytest.mark.slow
+def test_the_check_of_endpoints_equals_a_full_derivation(pytestconfig: pytest.Config) -> None:
+    first = pytestconfig.option.seed
+    narrowed = 0
+    for seed in range(first, first + 3 * pytestconfig.option.effort):
+        chance = random.Random(seed)
+        for before, changes in endpoint_changes(sparse_mesh(chance), chance):
+            assert_complete(before, changes, Config())
+            after, _ = before.with_changes(before.index, changes)
+            narrowed += len(reached_dataplanes(before, after, changes, "default")) < before.count(
+                "Dataplane", "default"
+            )
+    assert narrowed
 
 
 @pytest.mark.slow
@@ -173,3 +257,48 @@ def test_a_change_for_one_service_derives_only_its_callers_and_itself() -> None:
         paths = derivation.impact([change], [documents.MESH]).paths
         assert paths is not None and len(paths[0].callers) == (documents.UPSTREAMS + 1) * documents.INSTANCES
         assert assert_complete(view, [change], Config()) == (change is denial)
+
+
+def derived_count(view: View, change: Change) -> int:
+    paths = Derivation(view, Config()).impact([change], [documents.MESH]).paths
+    assert paths is not None
+    return len(paths[0].callers)
+
+
+@pytest.mark.slow
+def test_a_change_of_endpoints_derives_only_the_services_at_both_ends() -> None:
+    view = large_mesh(*map(permission, range(SERVICES)))
+    dataplane, service = view.list("Dataplane")[0], view.list("MeshService")[0]
+    with_callers = (documents.UPSTREAMS + 1) * documents.INSTANCES
+    assert derived_count(view, (dataplane.key, None)) == with_callers
+    assert not assert_complete(view, [(dataplane.key, None)], Config())
+    assert derived_count(view, (service.key, None)) == with_callers
+    assert assert_complete(view, [(service.key, None)], Config())
+
+    (moved,) = worlds.view_of([documents.endpoint(0, SERVICES * documents.INSTANCES).document])
+    assert derived_count(view, (moved.key, moved)) == with_callers + documents.UPSTREAMS * documents.INSTANCES
+    assert not assert_complete(view, [(moved.key, moved)], Config())
+
+
+@pytest.mark.slow
+def test_a_dataplane_whose_new_identity_its_server_denies_is_found_among_many_services() -> None:
+    only_s0 = {"allow": [{"spiffeID": {"type": "Exact", "value": f"spiffe://{documents.MESH}/s0"}}]}
+    strict = permission(1)
+    strict["spec"]["rules"] = [{"default": only_s0}]
+    view = large_mesh(strict)
+    document = documents.dataplane(0, SERVICES * documents.INSTANCES)
+    document["networking"]["inbound"][0]["tags"]["kuma.io/service"] = "renamed"
+    (renamed,) = worlds.view_of([document])
+    _, ended, *_ = findings(view, [(renamed.key, renamed)], Config(), all_calls(view, Config()))
+    assert [(edge[1].name, reason) for edge, reason in ended] == [("s1", "denied")]
+
+
+def test_a_proxy_that_binds_outbounds_may_call_any_service() -> None:
+    insight = {"type": "DataplaneInsight", "mesh": documents.MESH, "name": "dp-1"}
+    (route,) = worlds.view_of([documents.route(0, 0).document])
+    for features in ([], [BIND_OUTBOUNDS]):
+        view = large_mesh(insight | {"metadata": {"features": features}})
+        for changes in ([(route.key, route)], [(view.list("MeshService")[0].key, None)]):
+            after, _ = view.with_changes(view.index, changes)
+            reached = {found.name for found in reached_dataplanes(view, after, changes, documents.MESH)}
+            assert ("dp-1" in reached) == bool(features)
