@@ -306,6 +306,7 @@ class PolicyKind[SpecT = Any, ConfigT = Any](Kind[SpecT]):
         grpc_settings: The paths of the settings that proxyless gRPC either supports or is not affected by
             (mesh/policy/proxyless.py).
         protects: Whether it is a security policy. A proxyless workload that cannot enforce one refuses calls.
+            It is true by default, so that a new kind cannot leave a server open.
         initial_names: The names of its policies in a new mesh, without the suffix `-<mesh>`.
     """
 

@@ -2,6 +2,7 @@
 
 The conditions are read from Envoy's own configuration, so they cover every cause: a policy, a label that a policy
 selects, or a MeshProxyPatch. Whatever is not understood is opaque, so a change of it counts as taking access away.
+A stricter MeshJWT drains the whole port, because a proxy does not remember by which token a stream was admitted.
 
 A counter of denials in the log cannot replace this comparison. Access also changes with labels, identities, patches and
 copies from Global, and after a restore the log does not know what a proxy has.

@@ -12,6 +12,8 @@ the connections of a cluster that has been replaced since.
 
 A TCP call reaches the cluster only after the TLS handshake, when its caller no longer retries. So while a check fails,
 the runner also sets a runtime flag, with which the chain closes new connections before the handshake.
+
+The instance itself decides, so neither a restore nor a restart of a control plane can bring a former role back.
 """
 
 from collections.abc import Iterator

@@ -6,6 +6,9 @@ Only a connection that arrives before the destination's listener exists takes th
 (`way_back`) uses a Unix socket: with connection tracking, Envoy would replace the PROXY header's address with that of a
 TCP socket.
 
+Envoy drops a connection whose FIN arrives before it has read that header, so a first connection that the client
+half-closes at once can be lost. The destination is loaded all the same.
+
 Envoy can load a cluster on demand, but no listener. A gateway for first calls would change their identity and policies.
 """
 
