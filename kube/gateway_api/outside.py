@@ -53,6 +53,7 @@ def _usable(slices: Sequence[EndpointSlice], family: str, port: ServicePort) -> 
     # The API server admits endpoints that Envoy rejects, along with those of other backends in the same update.
     ready = list(_in_state(slices, family, port, EndpointState.READY))
     chosen = ready or _in_state(slices, family, port, EndpointState.TERMINATING)
+    # An endpoint with a malformed address or port is left out, and the others are still served.
     return {(address, target) for address, target in chosen if is_ip(address) and is_port(target)}
 
 

@@ -4,7 +4,7 @@ It knows `if`, `with`, `range`, `define`, variables, pipelines, and the function
 error, and a test compares the result with Helm's. Only the chart's own templates are evaluated, never a user's text.
 
 This lets `raftmesh install` print what Helm installs from the same templates, for which Python has no maintained
-library.
+library: the packages for Helm run its binary, and those for Go's templates load compiled Go.
 
 Manifests in Python beside the templates would need each change twice, and templates that are generated from Python
 would be unreadable. This is apart from mesh/formats/go_templates.py, which evaluates users' text, and is safe because
