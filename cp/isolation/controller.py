@@ -6,6 +6,7 @@
     a resource has changed  delete the record about its earlier version
 
 Every worker does this for itself; the first record about a resource counts for all.
+The controller submits its own writes, because it needs each outcome before its next sandboxed run.
 """
 
 import asyncio

@@ -5,6 +5,8 @@
 3. Otherwise it is recorded as the serving Envoy (generations.py), and gets the new connections.
 4. The old Envoy gets no further connection, but all further policies. It is stopped when its connections have ended.
 
+An old Envoy that the control plane has rejected for a minute is stopped, because it could no longer learn of a denial.
+
 Envoy's hot restart is not used: a failed attempt cannot be undone, and it does not help if the runner is killed. The
 sysctl `net.ipv4.tcp_migrate_req` would change the whole host, and would not keep connections from a broken new Envoy.
 """

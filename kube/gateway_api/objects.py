@@ -229,6 +229,7 @@ def instance_name(gateway: Gateway) -> str:
     name = gateway.metadata.name
     if "." in name:
         name = f"{name.replace('.', '-')}-{digest(name)}"
+    # The prefix keeps these objects apart from those of an application with the same name.
     return shortened(f"gateway-{name}", LABEL_CHARS_MAX)
 
 

@@ -21,7 +21,10 @@ PATH = "/workload/{{ .Workload }}"
 POD_PATH = "/ns/{{ .Namespace }}/sa/{{ .ServiceAccount }}"
 PATH_BY_SERVICE = "/service/{{ .Service }}"
 PATH_BY_ACCOUNT = "{{ if .ServiceAccount }}" + POD_PATH + "{{ else }}" + PATH_BY_SERVICE + "{{ end }}"
-"""The path of `raftmesh mesh init`: a pod is named by its ServiceAccount, and a host by its service."""
+"""The path of `raftmesh mesh init`: a pod is named by its ServiceAccount, and a host by its service.
+
+A name that followed a pod's Services would change whenever one is added.
+"""
 # On a MeshTrust that Global maintains by itself: the zone whose CA it shares.
 TRUSTED_ZONE = "raftmesh.io/trusted-zone"
 # SPIFFE-ID.md, 2.2 and 2.3.

@@ -50,6 +50,7 @@ SERVER_LISTENER = "grpc/server?xds.resource.listening_address=%s"
 EPOCH_CLUSTER = "raftmesh:epoch"
 
 # So many replaced Envoys of a proxy may still finish their connections. Each takes about 75 MB.
+# A further upgrade fails, because stopping one of them would close allowed connections.
 OLD_ENVOYS_MAX = 3
 
 # By these values, a host's redirection rules recognize Envoy's connections to the application. The rules

@@ -125,6 +125,7 @@ class Parameters:
         """The name of the cluster for health and traffic reports.
 
         In the ADS cluster, each report would go to the next control plane, on a connection of its own.
+        Both kinds of reports share one connection, because a further one would double their memory.
         """
         if self.capabilities.in_pod:
             return REPORTS_CLUSTER
@@ -308,6 +309,7 @@ def _runtime(p: Parameters) -> list[dict[str, Any]]:
         rtds = {"ads": {}, "resourceApiVersion": "V3"}
         layers.append({"name": name, "rtdsLayer": {"name": name, "rtdsConfig": rtds}})
     if _is_tappable(p):
+        # Envoy logs one warning when the first fetch times out.
         rtds = {
             "apiConfigSource": _api_config(p, "DELTA_GRPC", p.reports_cluster),
             "initialFetchTimeout": "0.001s",  # without a response, nothing is tapped; the start must not wait for that

@@ -130,6 +130,7 @@ class RestartExperiment(Experiment):
                 restart.push_async_callback(deployment.start, callers)
                 await self._shut_down(callers)
                 # Docker gives out the lowest free address, so each service's addresses are held while it is down.
+                # That includes a static one, which Docker would otherwise give to the other service.
                 await deployment.reserve(callers, restart)
                 await self._take_down(callees)
                 await deployment.reserve(callees, placeholders)

@@ -194,6 +194,7 @@ def _listener_draft(inbound: Inbound) -> Draft:
     if inbound.asks_server_names:
         hcm.add_tls_inspector(draft)
     if inbound.original_source:
+        # This applies to all callers, because Envoy chooses the source before the handshake shows who calls.
         original_source = named_extension(ORIGINAL_SRC_FILTER, ORIGINAL_SRC, {"mark": ORIGINAL_SOURCE_MARK})
         # It goes first, because Envoy skips the remaining filters when an inspector times out.
         draft.setdefault("listener_filters", []).insert(0, original_source)

@@ -119,7 +119,10 @@ def mesh_roots(ctx: Context, mesh: str) -> bytes:
 
 @derivation
 def keeps_connections(ctx: Context, mesh: str) -> bool:
-    """Return whether connections stay open when one of `mesh_roots` is removed."""
+    """Return whether connections stay open when one of `mesh_roots` is removed.
+
+    The removal of a CA from a MeshTrust always drains, because a zone cannot know why another zone has replaced it.
+    """
     return is_routine_rotation(ctx, mesh)
 
 
