@@ -50,6 +50,7 @@ _FLOAT = re.compile(r"[-+]?[0-9][0-9_]*\.[0-9_]*(?:[eE][-+][0-9]+)?|\.[0-9][0-9_
 _NOT_FINITE = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
 _JSON_SCALAR = re.compile(r'"(?:[^"\\]++|\\.)*+"|(-?[0-9]+)(\.[0-9]+)?(?:[eE]([-+]?)([0-9]+))?')
 _JSON_COMMENT = re.compile(r"(?:^|[ \t])/[/*](?=\s)", re.MULTILINE)
+# No-break and other spaces, as in text copied from a web page. They are rejected where YAML would need a space.
 _FALSE_SPACES = "\xa0\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff"
 _FALSE_SPACE = re.compile(f"[{_FALSE_SPACES}]")
 MISPLACED_SPACE = re.compile(

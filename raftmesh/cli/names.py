@@ -29,7 +29,7 @@ DISPLAY_NAME, NAMESPACE, ZONE = "kuma.io/display-name", "k8s.kuma.io/namespace",
 ORIGIN_COLUMNS = (("DISPLAY NAME", DISPLAY_NAME), ("NAMESPACE", NAMESPACE), ("ZONE", ZONE))
 """The heading and the label of the columns that tell copies apart."""
 
-COMPLETION_TIMEOUT_S = 2.0
+COMPLETION_TIMEOUT_S = 2.0  # for each address, while the shell waits
 _SAFE_IN_SHELL = re.compile(r"\w[\w.-]*", re.ASCII)
 _SHOWN_MAX = 10
 type Document = Mapping[str, Any]

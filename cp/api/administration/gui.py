@@ -94,7 +94,10 @@ def _asset(path: str) -> web.Response:
 
 @cache
 def _assets() -> tuple[str, dict[str, bytes]]:
-    """Return a hash of all static files, and their contents by name. They are read at the first request."""
+    """Return a hash of all static files, and their contents by name. They are read at the first request.
+
+    They are read only once, so a change of cp/ui needs a restart.
+    """
     root = Path(str(files("cp.ui").joinpath("gui.html"))).parent
     paths = sorted(path for path in root.rglob("*") if path.suffix in _TYPES)
     assets = {path.relative_to(root).as_posix(): path.read_bytes() for path in paths}

@@ -1,7 +1,8 @@
 """Limit the memory that one owner's resources may add to the proxies of other owners.
 
 An owner is a Kubernetes namespace, or the API user responsible for a service or a mesh. A write is refused if it raises
-its owner's estimated usage above the budget. A write that does not raise the usage always passes.
+its owner's estimated usage above the budget. A write that does not raise the usage always passes. Ports that a VM
+adds to its service count from its owner's next write.
 
 There is one budget in bytes, because separate limits for rings, routes and ports would multiply. A policy does not show
 whether the caller's or the destination's owner wrote it, so a record lists the policies that were charged to a service.

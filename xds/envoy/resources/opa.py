@@ -188,4 +188,5 @@ def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from None
     # The positions are listed apart, because an older runner fails on an unknown field of a module.
+    # Such a runner ignores them, and so does not confine a namespace's Rego.
     return {"modules": modules, "config": config} | ({"sandboxed": sandboxed} if sandboxed else {})
