@@ -66,6 +66,7 @@ class ControllerMetrics:
         self.reconciles = Counter("controller_reconciles", text, result, registry=registry)
         text = "Time spent in reconcile functions, without their asynchronous work."
         self.seconds = Counter("controller_reconcile_seconds", text, name, registry=registry)
+        # Only the driver of reconcilers counts here, so the writes of provisioning and encryption are missing.
         text = "Transactions submitted for a controller, by result: applied, conflict or failed."
         self.transactions = Counter("controller_transactions", text, result, registry=registry)
 

@@ -8,6 +8,7 @@ Other workers and replicas report their `derive` as a trace of its own, with the
 names of resources and users; never contents, queries, headers or the messages of errors.
 
 An xDS response has no span, because one change would make thousands; the histogram `xds_delivery` has their times.
+The streams of proxies and zones have none either.
 Trace IDs are not written to the Raft log, which is why replicas share only the index.
 """
 

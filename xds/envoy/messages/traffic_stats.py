@@ -290,7 +290,7 @@ def _rejection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, .
 def _empty_connection_loggers(counting: Counting, side: str, name: str) -> tuple[Any, ...]:
     """Return the access logger that counts HTTP connections whose client waited but sent nothing (`empty`).
 
-    Port probes close immediately, so they are not counted.
+    Port probes close immediately, so a connection counts only if it stayed empty for half a second.
     """
     waited = _where(f"{_EMPTY} && request.duration > duration('0.5s')")
     return (_logger(counting, {"counters": [_counter("empty", f"{side};{name}")]}, waited),)
