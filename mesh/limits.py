@@ -38,6 +38,8 @@ LIST_ITEMS_MAX = 1_000
 MAP_ENTRIES_MAX = 256
 RESOURCE_VALUES_MAX = 50_000
 ROUTE_ENTRIES_MAX = 5_000
+# The filter of each fault repeats the conditions of the earlier rules, so their cost grows with the square.
+FAULT_HEADERS_MAX = 256
 
 # Inbounds, outbounds and listeners of an ordinary proxy: a quarantined Dataplane is cut to this many.
 ORDINARY_PORTS = 8

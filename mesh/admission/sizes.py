@@ -11,8 +11,15 @@ from typing import Any
 import msgspec
 
 from mesh.errors import FieldError
+from mesh.kinds.traffic.meshfaultinjection import KIND as MESH_FAULT_INJECTION
 from mesh.kinds.traffic.meshhttproute import KIND as MESH_HTTP_ROUTE
-from mesh.limits import LIST_ITEMS_MAX, MAP_ENTRIES_MAX, RESOURCE_VALUES_MAX, ROUTE_ENTRIES_MAX
+from mesh.limits import (
+    FAULT_HEADERS_MAX,
+    LIST_ITEMS_MAX,
+    MAP_ENTRIES_MAX,
+    RESOURCE_VALUES_MAX,
+    ROUTE_ENTRIES_MAX,
+)
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
@@ -87,6 +94,16 @@ def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
             entries,
             _too_many(entries, what, ROUTE_ENTRIES_MAX, "reduce the number of any of them"),
         )
+    if MESH_FAULT_INJECTION.owns(resource):
+        headers = sum(
+            len(match.headers or ()) for rule in resource.spec.rules for match in rule.matches or ()
+        )
+        if headers > FAULT_HEADERS_MAX:
+            yield (
+                "spec.rules",
+                headers,
+                _too_many(headers, "header conditions", FAULT_HEADERS_MAX, "remove some"),
+            )
 
 
 def _too_many(count: int, what: str, limit: int, remedy: str) -> str:

@@ -31,6 +31,7 @@ _PHRASES: dict[str, tuple[float, ...]] = {
     "labels and tags | {} |": (mesh.MAP_ENTRIES_MAX,),
     "of a resource | {} |": (mesh.RESOURCE_VALUES_MAX,),
     "of a MeshHTTPRoute | {} |": (mesh.ROUTE_ENTRIES_MAX,),
+    "of a MeshFaultInjection | {} |": (mesh.FAULT_HEADERS_MAX,),
     "in JSON or YAML | {} |": (cp.DOCUMENT_NODES_MAX,),
     "with aliases expanded | {} |": (YAML_VALUES_MAX,),
     "levels of a document | {} |": (DOCUMENT_DEPTH_MAX,),

@@ -189,6 +189,23 @@ def test_an_oversized_resource_is_rejected_with_field_and_remedy() -> None:
     assert refusal(route).startswith("spec.to: has 5100 combinations of a host name, a match and a backend")
 
 
+def test_a_fault_injection_with_too_many_header_conditions_is_rejected() -> None:
+    def faults(count: int) -> Json:
+        default = {"http": [{"abort": {"httpStatus": 503, "percentage": 5}}]}
+        matches = (
+            [{"headers": [{"name": "x-user", "type": "Exact", "value": f"u{n}"}]}] for n in range(count)
+        )
+        return policy(
+            "MeshFaultInjection", "p", rules=[{"matches": each, "default": default} for each in matches]
+        )
+
+    assert (
+        refusal(faults(257)) == "spec.rules: has 257 header conditions; at most 256 are allowed; remove some"
+    )
+    loop = Loop()
+    assert not serve(loop, written(loop, world(), faults(256)), PROXIES).halted
+
+
 def test_a_stored_oversized_resource_cannot_grow_and_doctor_reports_it() -> None:
     stored = unvalidated(passthrough(1_002), ZONE)
     view = world().with_changes(2, [(stored.key, stored)])[0]
