@@ -62,6 +62,8 @@ RULES = {
         remedy="use a join token",
         exceptions=(
             "docs/security/tokens.md",
+            # curl has no join token, from which it could take the certificate of a single replica.
+            "docs/interfaces/api.md",
             "compose/mesh.yml",
             "compose/zones.yml",
         ),
