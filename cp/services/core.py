@@ -8,7 +8,7 @@
 Each mesh has its own engine and queue, and the meshes take turns: the backlog of one does not delay another.
 
 A generated resource without proxies is kept for a grace period, marked by a label, as
-its proxies may be restarting; policies and clients that refer to it are not affected.
+its proxies may be restarting. A service is Unavailable meanwhile, and keeps its ports, identities and addresses.
 """
 
 from collections import Counter
@@ -25,7 +25,7 @@ from cp.services.addresses import Addresses
 from cp.services.ingresses import is_served
 from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.proxies import WORKLOAD_MANAGER, wanted_workload
-from cp.services.statuses import found_of, observe_service, status_of
+from cp.services.statuses import found_of, observe_service, status_of, without_proxies
 from cp.write.checks import control_plane_of
 from kds.epochs import current_epoch, first_index
 from mesh.admission.admit import complete
@@ -283,9 +283,10 @@ class Generators:
 
     def _leave(self, stored: Resource, now_s: int, clock_s: float) -> Write | None:
         """Mark a resource without proxies; delete it at the end of the grace period."""
-        since = stored.labels.get(LEAVING, "")
-        if not since.isdecimal():
-            marked = replace(stored, labels={**stored.labels, LEAVING: str(now_s)})
+        marked = without_proxies(stored)
+        if not stored.labels.get(LEAVING, "").isdecimal():
+            marked = replace(marked, labels={**stored.labels, LEAVING: str(now_s)})
+        if marked != stored:
             return Put(Key(*stored.key), encode_value(marked))
         ends_s = self._leaving.setdefault(
             stored.key, clock_s + self._config.mesh_service.deletion_grace_period

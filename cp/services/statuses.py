@@ -1,5 +1,6 @@
 """The status of a destination: its host names, its address, its proxies."""
 
+from dataclasses import replace
 from typing import Any, Literal, NamedTuple
 
 import msgspec
@@ -24,6 +25,7 @@ from mesh.kinds.services.meshservice import (
     Tls,
     is_generated,
 )
+from mesh.kinds.services.others import WorkloadStatus
 from mesh.kinds.services.slots import SLOTS_MAX, instance_hash
 from mesh.records import SERVICE_DETAILS
 from mesh.resource import Resource
@@ -235,6 +237,22 @@ def status_of(resource: Resource, derived: Found, address: str, *, local: bool) 
         hostname_generators=derived.generators,
         dataplane_proxies=proxies,
         established_dataplanes=derived.established if local else status.established_dataplanes,
+    )
+
+
+def without_proxies(stored: Resource) -> Resource:
+    """Return a generated MeshService or Workload as it is after its last Dataplane is gone.
+
+    Only the state and the counts change: clients need the identities and the TLS status as soon as a proxy returns.
+    """
+    if stored.kind == "Workload":
+        return replace(stored, status=WorkloadStatus())
+    return replace(
+        stored,
+        spec=msgspec.structs.replace(stored.spec, state="Unavailable"),
+        status=msgspec.structs.replace(
+            stored.status or MeshServiceStatus(), dataplane_proxies=DataplaneProxies()
+        ),
     )
 
 

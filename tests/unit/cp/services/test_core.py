@@ -403,6 +403,28 @@ def test_a_service_outlives_its_last_dataplane_for_the_grace_period() -> None:
     assert world.generators.next_s() is None and len(world.generators) == 0
 
 
+@pytest.mark.parametrize("labels", [{}, {LEAVING: "999999"}], ids=["unmarked", "marked"])
+def test_a_service_without_dataplanes_is_unavailable_and_keeps_the_rest(labels: dict[str, str]) -> None:
+    instance = dataplane("web-1", 8080, labels={"kuma.io/workload": "web"})
+    world = World(MESH | {"mtls": MTLS}, GENERATOR, instance, insight("web-1", True))
+    world.settle()
+    before = world.document("MeshService", "web")
+    assert before["spec"]["state"] == "Available"
+    before["status"]["tls"] = {"status": "Ready"}
+    world.put(before | {"labels": before["labels"] | labels})
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert found["spec"] == before["spec"] | {"state": "Unavailable"}
+    assert found["status"] == before["status"] | {"dataplaneProxies": {}}
+    assert found["labels"][LEAVING] == labels.get(LEAVING, str(world.now))
+    assert not any(world.document("Workload", "web")["status"]["dataplaneProxies"].values())
+    world.put(instance)
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert (found["spec"], found["status"]) == (before["spec"], before["status"])
+
+
 def test_a_leader_whose_clock_is_days_ahead_keeps_the_grace_period() -> None:
     world = World(MESH, dataplane("web-1", 8080))
     world.settle()
