@@ -178,6 +178,8 @@ class Access:
         elif right is Right.WRITE:
             self._refuse_without_role(user)
             if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
+                if builtin_roles.is_limited(user):
+                    raise access_denied(user, f"access the resource: {builtin_roles.WRITERS}")
                 raise access_denied(user, "access the resource")
         elif right is Right.TAP:
             self.authorize_tap(user)

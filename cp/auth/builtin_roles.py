@@ -19,6 +19,10 @@ SERVICE_SCOPE = (
     f"a service owner's policy must refer only to its service, by name or by labels that include {ENV}: universal "
     f"or its {K8S_NAMESPACE}"
 )
+WRITERS = (
+    "a write, and its plan or dry run, needs the right to write; "
+    f"use a token with the role {MESH_OWNER} or {SERVICE_OWNER}"
+)
 
 _NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,252}"  # in particular, no wildcard
 ROLE_GROUP = re.compile(

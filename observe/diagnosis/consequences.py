@@ -314,7 +314,10 @@ class _Check:
     def _compare(self, effects: Effects, seen: Summary) -> None:
         zone = self._zone
         ended = [rejection_document(caller, zone) for caller in effects.rejected(seen)]
-        ended += [call_document(*call, seen.now, zone) for call in effects.ended(seen)]
+        ended += [
+            call_document(edge, values, reason, seen.now, zone, denier=denier)
+            for edge, values, reason, denier in effects.ended(seen)
+        ]
         ended += [call_document(edge, seen.edges[edge], LINK, seen.now, zone) for edge in effects.links(seen)]
         self._review.ended = ended
         self._review.drains = effects.drains(seen, self._meshes)

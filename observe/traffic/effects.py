@@ -9,8 +9,8 @@ from mesh.view import Change, View
 from observe.drains.announcements import Announcement, announce_drains, denying_proxies, predicted_drains
 from observe.drains.links import closed_links
 from observe.drains.proxies import is_likely_to_drain
-from observe.traffic.edges import Edge, Values
-from observe.traffic.ended_calls import ending_calls, may_end_any_call
+from observe.traffic.edges import Edge
+from observe.traffic.ended_calls import EndedCall, ending_calls, may_end_any_call
 from observe.traffic.plaintext.needs import rejected_callers
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
@@ -56,7 +56,7 @@ class Effects:
         """Return whether the change would break any call or connection, including those that were not observed."""
         return self._drains_or_denies() or may_end_any_call(self.before, self.after)
 
-    def ended(self, seen: Summary) -> Iterator[tuple[Edge, Values, str]]:
+    def ended(self, seen: Summary) -> Iterator[EndedCall]:
         """Yield the observed calls that would fail, each with its reason."""
         return ending_calls(seen, self.before, self.after)
 

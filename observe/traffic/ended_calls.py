@@ -6,7 +6,7 @@ removes an outbound or an endpoint is covered.
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 from mesh.kinds.base import required
 from mesh.kinds.proxies.pods import readable_name
@@ -30,19 +30,30 @@ _CONSEQUENCES = {
 }
 
 
-def ending_calls(
-    summary: Summary, before: Reachability, after: Reachability
-) -> Iterator[tuple[Edge, Values, str]]:
-    """Yield the edge, statistics and failure reason of each call that a change would break, the busiest first."""
+class EndedCall(NamedTuple):
+    """An observed call that a change would break.
+
+    Attributes:
+        denier: The destination that would deny the call, if a route sends it to another than the called one.
+    """
+
+    edge: Edge
+    values: Values
+    reason: str
+    denier: Target | None = None
+
+
+def ending_calls(summary: Summary, before: Reachability, after: Reachability) -> Iterator[EndedCall]:
+    """Yield each call that a change would break, the busiest first."""
     pairs = {source: _pairs(before, after, source) for source in before.callers}
     denials = Denials(before, after)
     for edge, values in sorted(summary.calls(), key=lambda call: (-call[1].rate, -call[1].last_seen)):
         source, target = edge
         reasons = _reasons(before, after, source.mesh, pairs.get(source, ()), target.addressed())
-        if reason := next(filter(None, reasons), ""):
-            yield edge, values, reason
+        if failure := next(reasons, None):
+            yield EndedCall(edge, values, *failure)
         elif source not in pairs and denials.affect_stopped(source, target.addressed()):
-            yield edge, values, DENIED
+            yield EndedCall(edge, values, DENIED)
 
 
 class Denials:
@@ -91,15 +102,23 @@ def _admits(paths: Paths, socket: Socket, uris: tuple[str, ...]) -> bool:
 
 
 def call_document(
-    edge: Edge, values: Values, reason: str, now: float, zone: str, *, names_zone: bool = False
+    edge: Edge,
+    values: Values,
+    reason: str,
+    now: float,
+    zone: str,
+    *,
+    names_zone: bool = False,
+    denier: Target | None = None,
 ) -> dict[str, Any]:
     """Return a call that would break, as the API shows it.
 
     Args:
         zone: The caller's zone.
         names_zone: Whether the message also names that zone.
+        denier: See `EndedCall`.
     """
-    message = _message(edge, values, reason, now, f" in zone {zone}" if names_zone else "")
+    message = _message(edge, values, reason, now, f" in zone {zone}" if names_zone else "", denier)
     details = {"rate": round(values.rate, 4), "lastSeen": timestamp(values.last_seen), "reason": reason}
     return edge_document(edge, zone) | details | {"message": message}
 
@@ -130,8 +149,8 @@ def _reasons(
     mesh: str,
     pairs: Iterable[tuple[Caller, Caller]],
     target: Target,
-) -> Iterator[str]:
-    """Yield the reasons why the paths on which a call now arrives would fail after the change."""
+) -> Iterator[tuple[str, Target | None]]:
+    """Yield the reason and `EndedCall.denier` for each path on which a call now arrives, but would fail afterwards."""
     for old, new in pairs:
         for socket, path, upstream in before.paths_to(mesh, old, target):
             if not before.paths.arrives(old, upstream):
@@ -139,7 +158,7 @@ def _reasons(
             if socket not in new.paths and address_in(upstream.cluster):
                 # Without direct access, the call passes through to that address in plaintext.
                 if _requires_mtls(before.paths, after.paths, socket):
-                    yield DENIED
+                    yield DENIED, None
                 continue
             upstreams = new.paths[socket].upstreams if socket in new.paths else ()
             known = {other.cluster for other in path.upstreams}
@@ -150,12 +169,13 @@ def _reasons(
             if not successors and socket != GATEWAY and after.target(mesh, upstream.cluster) is not None:
                 successors = upstreams  # its share of a split went to the others
             if not successors:
-                yield UNREACHABLE
+                yield UNREACHABLE, None
             for successor in successors:
                 if not after.paths.has_endpoints(successor):
-                    yield NO_ENDPOINTS
+                    yield NO_ENDPOINTS, None
                 elif after.paths.denying(new, successor) - before.paths.denying(old, upstream):
-                    yield DENIED
+                    denier = after.target(mesh, successor.cluster)
+                    yield DENIED, denier if denier and str(denier) != str(target) else None
 
 
 def _requires_mtls(before: Paths, after: Paths, socket: Socket) -> bool:
@@ -168,7 +188,7 @@ def _requires_mtls(before: Paths, after: Paths, socket: Socket) -> bool:
     )
 
 
-def _message(edge: Edge, values: Values, reason: str, now: float, where: str) -> str:
+def _message(edge: Edge, values: Values, reason: str, now: float, where: str, denier: Target | None) -> str:
     caller = readable_name(edge[0].name)
     target = edge[1]
     if reason == LINK:
@@ -182,4 +202,5 @@ def _message(edge: Edge, values: Values, reason: str, now: float, where: str) ->
         if values.rate >= 0.1
         else f"last seen {period(now - values.last_seen)} ago"
     )
-    return f"calls from {caller}{where} to {target} {_CONSEQUENCES[reason]} ({seen})"
+    by = f" by {denier}, to which a route sends them" if denier else ""
+    return f"calls from {caller}{where} to {target} {_CONSEQUENCES[reason]}{by} ({seen})"

@@ -286,7 +286,7 @@ class ZoneChecks:
     def _result(self, check: _Check, seen: Summary, effects: Effects) -> _Result:
         is_missing = check.is_partial or (bool(seen.warnings) and not self._traffic.unavailable)
         return _Result(
-            ended=[(*edge, reason) for edge, _, reason in islice(effects.ended(seen), ROWS_MAX)],  # type: ignore[misc]
+            ended=[(*edge, reason) for edge, _, reason, _ in islice(effects.ended(seen), ROWS_MAX)],  # type: ignore[misc]
             denied=_denied(check, Denials(effects.before, effects.after)),
             drains=effects.drains(seen, check.meshes),
             rejected=list(islice(effects.rejected(seen), ANNOUNCEMENTS_MAX)),

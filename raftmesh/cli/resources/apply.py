@@ -30,7 +30,7 @@ from raftmesh.cli.resources.documents import (
     variables,
 )
 from raftmesh.cli.resources.locations import locate_errors
-from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
+from raftmesh.cli.resources.plan import Key, Sources, check_plan_size, effect_lines, results_lines
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.cli.resources.writing.confirmation import check_write
@@ -92,7 +92,7 @@ def apply(
     client, writable = connection.client(), one_of_each(given.writable())
     resources = [resource for resource, _ in writable]
     version = expected_version(if_match, if_none_match, len(writable))
-    if len(writable) > TRANSACTION_DOCUMENTS_MAX and not in_batches:
+    if len(writable) > TRANSACTION_DOCUMENTS_MAX and not (in_batches or is_dry_run):
         raise CommandError(
             f"{len(writable)} documents: more than the {TRANSACTION_DOCUMENTS_MAX} of one transaction. "
             "Use --in-batches to write several transactions, each all or none"
@@ -104,6 +104,7 @@ def apply(
     keyed += [((deletion.type, deletion.mesh, deletion.name), deletion) for deletion in pruned]
     sources: Sources = {resource.key: document for resource, document in writable}
     if is_dry_run:
+        check_plan_size(len(keyed))
         _print_dry_run(client, resources, [operation for _, operation in keyed], sources, output)
         return None
     for deletion in pruned if output == "text" else ():

@@ -22,6 +22,7 @@ import msgspec
 from mesh.documents.field_diff import of_document
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import Progress, pluralize, print_coloured, show
 from raftmesh.cli.parameters import output_option
@@ -36,6 +37,7 @@ from raftmesh.cli.resources.documents import (
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh_api.transactions import Operation, Plan, Put, Result
+from raftmesh_api.transport.limits import TRANSACTION_DOCUMENTS_MAX
 
 type Key = tuple[str, str, str]
 type Sources = Mapping[Any, object]
@@ -73,6 +75,7 @@ def plan(
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable
     ]
     operations += deletions(client, given, writable, labels)
+    check_plan_size(len(operations))
     with locate_errors(operations), checking():
         planned = client.plan(operations)
     if output == "text":
@@ -80,6 +83,15 @@ def plan(
     else:
         show(output, msgspec.to_builtins(planned))
     return CHANGES if exit_code and planned.has_changes else 0
+
+
+def check_plan_size(count: int) -> None:
+    """Raise CommandError if a plan has more operations than one transaction may have."""
+    if count > TRANSACTION_DOCUMENTS_MAX:
+        raise CommandError(
+            f"{count} resources: a plan covers at most {TRANSACTION_DOCUMENTS_MAX}, as one transaction does. "
+            "Plan them in smaller groups; `raftmesh apply --in-batches` writes them all, but not atomically"
+        )
 
 
 def print_plan(planned: Plan, sources: Sources | None = None) -> None:

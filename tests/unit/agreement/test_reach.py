@@ -53,7 +53,7 @@ def findings(view: View, changes: Sequence[Change], config: Config, seen: Summar
     if found.paths is None:
         return found.proxies, [], [], False
     effects = Effects(view, changes, found, zone)
-    ended = sorted((edge, reason) for edge, _, reason in effects.ended(seen))
+    ended = sorted((call.edge, call.reason) for call in effects.ended(seen))
     assert effects.needs_traffic() or not ended
     assert effects.takes_away() or not ended
     drains = sorted(

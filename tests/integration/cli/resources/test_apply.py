@@ -120,6 +120,9 @@ async def test_oversized_input_is_applied_only_with_the_in_batches_flag(
     )
     ran = await cli("apply", "-f", file, api=api)
     assert (ran.status, f"{count} documents: more than the 1000" in ran.err) == (1, True)
+    for command in (("plan",), ("apply", "--dry-run"), ("apply", "--dry-run", "--in-batches")):
+        ran = await cli(*command, "-f", file, api=api)
+        assert ran.status == 1 and "at most 1000" in ran.err and "in smaller groups" in ran.err, ran.err
     ran = await cli("apply", "-f", file, "--in-batches", api=api)
     assert ran.out.count("Created") == count, ran.err
     events = (await api.get("/history?type=Mesh&size=1000")).json["items"]

@@ -259,3 +259,11 @@ async def test_generate_user_token_maps_the_role_flag_to_a_group_and_rejects_inv
         assert (await cli(*command, *flags, api=api)).status == 1
     body = {"name": "jane", "groups": [f"{PREFIX}owner"], "validFor": "1h"}
     assert "is not a role" in (await api.call("POST", "/tokens/user", body)).text
+
+
+async def test_a_refused_dry_run_names_the_roles_that_it_needs(make_api: ApiFactory) -> None:
+    api = await started(make_api)
+    headers = await user(api, "ann", READER)
+    refused = await api.call("POST", "/transactions?dryRun=true", [secret("default")], headers=headers)
+    assert (refused.status, refused.json["title"]) == (403, "Access Denied")
+    assert "dry run" in refused.json["detail"] and "mesh-owner" in refused.json["detail"]

@@ -10,7 +10,7 @@ from mesh.resource import ResourceKey
 from mesh.view import Change
 from observe.traffic.counting.collector import Collector
 from observe.traffic.edges import Query, encode_part
-from observe.traffic.ended_calls import ending_calls
+from observe.traffic.ended_calls import EndedCall, ending_calls
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary, summarise
 from raftmesh_base.json_types import Json
@@ -94,6 +94,10 @@ class Zone:
 
     def ended_by(self, *written: Json | tuple[str, str]) -> set[str]:
         """The calls that end if documents are applied, and (kind, name) are deleted."""
+        calls = self.calls_ended_by(*written)
+        return {f"{source.name} {target.name} {reason}" for (source, target), _, reason, _ in calls}
+
+    def calls_ended_by(self, *written: Json | tuple[str, str]) -> list[EndedCall]:
         changes: list[Change] = [
             (each.key, each) for each in view_of(d for d in written if isinstance(d, dict))
         ]
@@ -104,5 +108,4 @@ class Zone:
         assert paths is not None, "no proxy changes"
         after, _ = self.view.with_changes(2, changes)
         old, new = Reachability(self.view, paths[0], "default"), Reachability(after, paths[1], "default")
-        found = ending_calls(self.summary(), old, new)
-        return {f"{source.name} {target.name} {reason}" for (source, target), _, reason in found}
+        return list(ending_calls(self.summary(), old, new))

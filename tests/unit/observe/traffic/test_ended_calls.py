@@ -6,6 +6,7 @@ import pytest
 
 from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from mesh.resource import ResourceKey
+from observe.traffic.ended_calls import call_document
 from raftmesh_base.json_types import Json
 from tests.support.observe.traffic.zone import (
     API,
@@ -64,6 +65,24 @@ def busy(*more: Json) -> Zone:
 def test_calls_that_a_change_would_break_are_predicted(case: str) -> None:
     written, ended = CASES[case]
     assert busy().ended_by(*written) == ended
+
+
+@pytest.mark.parametrize(
+    ("written", "start"),
+    [
+        (
+            [routed("next"), CLOSED],
+            "calls from web to api:80 would be denied by next:80, to which a route sends them (",
+        ),
+        ([allowing("web")], "calls from job to db:80 would be denied ("),
+    ],
+)
+def test_a_denying_service_is_named_if_it_is_not_the_called_one(written: list[Json], start: str) -> None:
+    zone = busy()
+    ((edge, values, reason, denier),) = zone.calls_ended_by(*written)
+    assert call_document(edge, values, reason, zone.now, "default", denier=denier)["message"].startswith(
+        start
+    )
 
 
 def test_already_denied_calls_are_not_predicted_to_break() -> None:
