@@ -3,15 +3,15 @@
 import weakref
 
 from chaos.builders import dataplane
-from chaos.stored_resources import resource
-from mesh.documents.codec import decode_value, encode_value
+from chaos.stored_resources import resource, value_of
+from mesh.documents.codec import decode_value
 from mesh.resource import Resource
 
 
 def stored(name: str, called: str) -> Resource:
     outbound = [{"port": 9000, "tags": {"kuma.io/service": called}}]
     sent = resource(dataplane(name, service="shared", networking={"outbound": outbound}))
-    loaded = decode_value(sent.key, encode_value(sent), 0, 0, 0)
+    loaded = decode_value(sent.key, value_of(sent), 0, 0, 0)
     assert loaded == sent
     return loaded
 
