@@ -168,6 +168,12 @@ async def test_a_restored_global_reverts_nothing_in_a_zone_until_confirmed(make_
         await central.put(secret("AQ=="), permission("closed", "Deny"))
         await central.delete((kind, "default", "open"))
         await has(zone, "closed", kind=kind)
+        # Each kind arrives by itself.
+        await eventually(
+            lambda: zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ==",
+            "the changed Secret arrives",
+            within_s=REACTION_S,
+        )
     async with local_global(port=central.port) as central:
         await central.put(*backup, timeout("anew"))
         await has(zone, "anew")
