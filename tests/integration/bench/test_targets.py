@@ -13,10 +13,10 @@ def all_rows(value: float) -> Medians:
 
 def test_a_benchmark_ratio_above_its_limit_is_reported_as_a_missed_target() -> None:
     report = Report("peers")
-    ours = all_rows(105) | {(f"{CONNECTING}, CPU", "ms"): 106, ("memory", "MB"): 120}
+    ours = all_rows(70) | {(f"{CONNECTING}, CPU", "ms"): 81, ("memory", "MB"): 120}
     assert judge(report, 1000, MeshVariant.PLAIN, ours=ours, former=all_rows(100)) == {CONNECTING}
     assert [note for note in report.notes[1:] if not note.startswith("met")] == [
-        "MISSED: 1000 proxies: all proxies connect, CPU: 1.06 x, at most 1.05 x",
+        "MISSED: 1000 proxies: all proxies connect, CPU: 0.81 x, at most 0.8 x",
         "MISSED: 1000 proxies: memory: 1.2 x, at most 1.05 x",
     ]
 
