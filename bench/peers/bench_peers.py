@@ -25,6 +25,8 @@ SIZES, QUICK = "300,1000", "20"
 RUNS, TURNS = 5, 15
 OURS, FORMER, KUMA, ISTIOD = "raftmesh", "the other build", "Kuma", "istiod"
 ISTIOD_WITH_STORE = "istiod with its store"
+# Otherwise the first replica would send proxies to the others before it is killed.
+UNBALANCED = {"RAFTMESH_XDS_SERVER_STREAMS_BALANCE_PER_SECOND": "0"}
 
 
 def sizes(text: str) -> list[int]:
@@ -97,7 +99,7 @@ def _measured(report: Report, side: str, proxies: int, mesh: MeshVariant) -> Sam
                 )
                 samples = asyncio.run(race.run())
             if side != KUMA:
-                with three_replicas(home, source, **mesh.environment) as (first, *others):
+                with three_replicas(home, source, **mesh.environment, **UNBALANCED) as (first, *others):
                     race = Race(first, proxies, turns, quick=report.quick, mesh=mesh)
                     samples |= asyncio.run(race.fail_over(others))
     used, stolen = _ticks()
