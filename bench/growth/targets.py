@@ -14,6 +14,8 @@ from bench.start.processes import resident_mb
 from chaos import builders
 
 LOAD = "apply -f mesh/all.yaml --in-batches --yes"
+# The default profile differs between builds.
+EXPORT = "export --profile all"
 # `status`, `doctor` and `sync --check` report their findings in the exit status.
 _ANY_FINDINGS = (0, 1)
 
@@ -77,7 +79,7 @@ def bulk(source: Path, home: Path, size: int) -> Iterator[Row]:
         site.write("mesh/all.yaml", shapes.many_services(size))
         # The first run of a command compiles its modules.
         site.write("one.yaml", shapes.timeouts(1))
-        for command in ("lint -f one.yaml", "plan -f one.yaml", "export"):
+        for command in ("lint -f one.yaml", "plan -f one.yaml", EXPORT):
             site.run(command)
         before = site.idle_cpu_s()
         client_s = site.run(LOAD)
@@ -86,7 +88,7 @@ def bulk(source: Path, home: Path, size: int) -> Iterator[Row]:
         yield Row(f"{name}: CPU of the client", client_s, "s", None)
         yield Row(f"{name}: CPU of the replica until its response", answered_s, "s", None)
         yield Row(f"{name}: CPU of both until idle", client_s + idle_s, "s", 0.5)
-        yield Row(f"`export` of {size} Dataplanes: CPU of the client", site.run("export"), "s", 0.3)
+        yield Row(f"`export` of {size} Dataplanes: CPU of the client", site.run(EXPORT), "s", 0.3)
         lint_s = site.run("lint -f mesh/all.yaml")
         yield Row(f"`lint` of {size} Dataplanes: CPU of the client", lint_s, "s", 0.5)
 
