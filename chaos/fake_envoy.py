@@ -16,8 +16,9 @@ from typing import Any, cast
 import grpc.aio
 
 from chaos.proxy_nodes import OWN
+from xds.encode import encode
 from xds.proto import UnknownMessage, msg, msg_of_url, serialize, struct, unpack_any
-from xds.protocol.clusters import endpoints_in
+from xds.protocol.clusters import endpoints_of
 from xds.server.ads_server import DELTA_METHOD, SERVICE
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET
 
@@ -153,7 +154,7 @@ def references(type_url: str, body: bytes) -> tuple[tuple[str, str], ...]:
             found.add((SECRET, message.name))
         elif "config_discovery" in descriptor.fields_by_name and message.HasField("config_discovery"):
             found.add((FILTER, message.name))
-    endpoints = endpoints_in(body) if type_url == CLUSTER else None
+    endpoints = endpoints_of(encode(CLUSTER, "", body)) if type_url == CLUSTER else None
     if endpoints is not None:
         found.add((ENDPOINT, endpoints))
     return tuple(sorted(found))

@@ -4,7 +4,7 @@ The title names the step that failed, the detail gives the reason, and each inva
 (`mesh.errors.problem`).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from mesh.errors import INVALID_DETAIL, FieldError, problem
@@ -61,3 +61,8 @@ def too_many_rules(reason: str) -> Problem:
 def bad_parameter(name: str, reason: str) -> Problem:
     """Return the error for an invalid query parameter or header."""
     return Problem(400, "Bad Request", f"invalid {name}", [FieldError(name, reason)])
+
+
+def not_allowed(name: str, text: str, allowed: Iterable[str]) -> Problem:
+    """Return the error for a query parameter that has none of its allowed values."""
+    return bad_parameter(name, f"{text[:60]!r} is not allowed; allowed: {', '.join(allowed)}")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from dp.control_plane import bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
 from dp.envoy import log_file, reauthorizer
@@ -44,22 +44,12 @@ PROMPT_S = 1.0
 REPLACEMENT_S = 10.0
 
 type Declare = Callable[[Mapping[str, Any] | None], Options]
+type Process = Envoy | Adopted
 
 
 def _overrides(options: Options) -> object:
     """Return the redirection settings with which a bootstrap request overrides the Dataplane's, or None."""
     return redirection_of(options) if options.redirection and options.overrides_dataplane else None
-
-
-class Process(Protocol):
-    """An Envoy, started by this runner or by a former one."""
-
-    @property
-    def pid(self) -> int: ...
-
-    async def wait(self) -> int: ...
-
-    async def stop(self) -> None: ...
 
 
 class Launcher:

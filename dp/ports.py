@@ -85,6 +85,16 @@ def _first_ephemeral() -> int:
         return 32_768  # Linux's default
 
 
+def can_bind(address: str) -> bool:
+    """Return whether an IP address is assigned in this thread's network namespace."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
+
+
 def has_ipv6() -> bool:
     """Return whether this host has an IPv6 address that other hosts can reach, if only on the same link."""
     return bool(_ipv6_addresses())

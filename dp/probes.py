@@ -10,7 +10,6 @@ Requests come from the address that a transparent proxy lets through.
 
 import re
 import socket
-import ssl
 import string
 import threading
 from collections.abc import Mapping, Sequence
@@ -20,7 +19,7 @@ from typing import Final
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from dp.grpc_health import is_serving
-from dp.http.client import Address, Failed, Response, pass_address, request
+from dp.http.client import Address, Failed, Response, pass_address, request, unverified_context
 from dp.http.messages import NO_RESPONSE, Request, ServerResponse
 from mesh.proxies.declared_probes import allowed_headers
 from mesh.proxies.types import PROBE_TTL
@@ -215,10 +214,8 @@ class ProbeProxy:
         raise Failed("too many redirects")
 
     def _address(self, scheme: str, port: int | None) -> Address:
-        context = None
-        if scheme == "https":  # as orchestrators: any certificate will do
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        # As for orchestrators, any certificate will do.
+        context = unverified_context() if scheme == "https" else None
         port = port or (443 if context else 80)
         return Address(host=self.host, port=port, context=context, source=pass_address(self.host))
 

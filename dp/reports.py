@@ -5,7 +5,6 @@ The response says whether the proxy gets traffic. cp/proxies/server/runner_repor
 
 import asyncio
 import contextlib
-import json
 import logging
 import math
 import re
@@ -13,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
@@ -61,7 +60,7 @@ _LISTENER_UPDATES: Final = "listener_manager.listener_modified"
 REFRESH_S: Final = 30.0
 
 
-class Recorded(NamedTuple):
+class Recorded(msgspec.Struct, frozen=True, rename="camel"):
     """This Envoy's serving state, as the control plane has recorded it (mesh/proxies/readiness.py).
 
     Attributes:
@@ -246,9 +245,7 @@ class Reports:
         """Report each new status of the instance, until cancelled. This does not wait for an Envoy that hangs."""
         backoff = Backoff(RETRY_S, PROBLEM_PAUSE_S_MAX)
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REFRESH_S if instance.may_be_outdated else None):
-                    await instance.must_report.wait()
+            await race(instance.must_report.wait(), timeout_s=REFRESH_S if instance.may_be_outdated else None)
             instance.must_report.clear()
             if instance.status.report is None and not instance.lacks_check:
                 continue
@@ -365,19 +362,10 @@ class Reports:
             # Behind a Service, the next connection may reach another replica.
             return NotRecorded(f"{address}: {error}", may_succeed=self._options.in_pod)
         if response.status == 200:
-            with contextlib.suppress(ValueError, KeyError, TypeError):
-                document = json.loads(response.body)
+            with contextlib.suppress(msgspec.DecodeError):
+                recorded = msgspec.json.decode(response.body, type=Recorded)
                 self._last_address = address
-                refused_ports = list(map(int, document["refusedPorts"]))
-                strict = tuple(document.get("strictServices", ()))
-                return Recorded(
-                    str(document["state"]),
-                    refused_ports,
-                    document["applications"],
-                    strict,
-                    dict(document.get("peers", {})),
-                    document.get("checks", ()),
-                )
+                return recorded
         text = " ".join(response.text.split())[:MESSAGE_CHARS_MAX]
         if response.status == 422 and report["drain"]:
             raise NotRecorded(text, may_succeed=False)  # all replicas would say the same

@@ -26,7 +26,7 @@ from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.adoption import left_running
 from dp.envoy.bootstrap import Bootstrap
-from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds, no_deregistration
+from dp.envoy.draining import DEREGISTRATION_TIMEOUT_S, Deregister, drain, drain_inbounds
 from dp.envoy.process import forbid_core_dump
 from dp.envoy.reauthorizer import Reauthorizer
 from dp.envoy.refusal import watch_refusals
@@ -358,9 +358,9 @@ async def supervise(
     start: Callable[[], Awaitable[Process]],
     admin: Admin,
     stopping: asyncio.Future[float],
-    access_log_bytes: int = 0,
-    deregister: Deregister = no_deregistration,
-    host: HostMonitor | None = None,
+    access_log_bytes: int,
+    deregister: Deregister,
+    host: HostMonitor,
 ) -> None:
     """Keep one Envoy running until `stopping` is done; its result is the drain time in seconds.
 
@@ -368,7 +368,6 @@ async def supervise(
         access_log_bytes: The size limit of each access log file; 0 for none.
         host: Is notified of Envoy's starts and exits.
     """
-    host = host or HostMonitor()
     policy = RestartPolicy()
     while not stopping.done():
         envoy = await start()

@@ -110,6 +110,14 @@ def _check_ours(path: Path, status: os.stat_result, option: str) -> None:
         )
 
 
+def replace_link(path: Path, target: str) -> None:
+    """Point a symbolic link at a target, with one rename. Raises OSError."""
+    new = path.with_suffix(".new")
+    new.unlink(missing_ok=True)
+    new.symlink_to(target)
+    new.replace(path)
+
+
 def write_bootstrap(directory: Path, bootstrap: bytes) -> Path:
     """Write the bootstrap. Returns its path. Raises Unwritable."""
     return write_private(directory / BOOTSTRAP, bootstrap)

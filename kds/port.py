@@ -1,10 +1,23 @@
 """The control plane as this package uses it; `cp` implements these interfaces."""
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Protocol
 
 from mesh.view import Changes, View
-from raftstore.types import Bookmark, Commit
+from raftstore.types import Commit
+
+type Read = Callable[[], Awaitable[bytes | None]]
+"""Returns the next message of a gRPC stream, or None at its end."""
+type Write = Callable[[bytes], Awaitable[None]]
+
+
+def read_after(unread: list[bytes], read: Read) -> Read:
+    """Return a reader that yields buffered messages first, and then those of the stream."""
+
+    async def read_on() -> bytes | None:
+        return unread.pop(0) if unread else await read()
+
+    return read_on
 
 
 class Entry(Protocol):
@@ -47,10 +60,6 @@ class LiveViews(Protocol):
 
     def subscribe(self, subscriber: Callable[[View, Changes, Commit | None], None]) -> Callable[[], None]:
         """Call `subscriber` after each change, on the event loop. Returns a function that unsubscribes."""
-        ...
-
-    def commits(self, after: int) -> AsyncIterator[Commit | Bookmark]:
-        """Every commit later than `after`, then new ones. Raises Compacted."""
         ...
 
     async def wait_for(self, index: int, timeout_s: float) -> bool: ...

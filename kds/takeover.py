@@ -26,7 +26,7 @@ refused instead of kept waiting, so that the reason is in its own log, and nothi
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from datetime import datetime
 from urllib.parse import unquote
 
@@ -34,7 +34,7 @@ from kds.epochs import current_epoch, first_index, is_current
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
-from kds.port import CallRefused, LiveViews
+from kds.port import CallRefused, LiveViews, Read
 from kds.submission import submit_and_wait
 from mesh.kinds.zone import ZONE, ZONE_INSIGHT, Zone
 from mesh.reader import Reader
@@ -132,7 +132,7 @@ def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
     return ""
 
 
-async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Takeover, list[bytes]]:
+async def first_lists(read: Read) -> tuple[Takeover, list[bytes]]:
     """Read a Kuma zone's initial lists until it is known whether it has meshes that Global would overwrite.
 
     Return the takeover state and, if that is confirmed, the responses that were read.
@@ -145,7 +145,7 @@ async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Take
             while unlisted:
                 if (data := await read()) is None:
                     raise CallRefused("UNAVAILABLE", "the zone has closed the stream")
-                response = messages.parse(messages.DeltaResponse, data)
+                response = messages.parse_from_peer(messages.DeltaResponse, data)
                 kind = response.type_url
                 if kind in FROM_ZONES and KINDS[kind].scope == "mesh" and response.resources:
                     return Takeover("refused", f"has meshes (it reports resources of the kind {kind})"), []
@@ -156,8 +156,6 @@ async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Take
                 responses.append(data)
     except TimeoutError:
         return NOT_LISTED, []
-    except ValueError as error:
-        raise CallRefused("INVALID_ARGUMENT", str(error)) from None
     return CONFIRMED, responses
 
 

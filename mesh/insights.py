@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 from mesh.kinds.base import required
-from mesh.kinds.mesh import MESH
+from mesh.kinds.mesh import MESH, services_mode
 from mesh.kinds.observability.insights import (
     MESH_INSIGHT,
     SERVICE_INSIGHT,
@@ -29,7 +29,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.services.meshservice import MESH_SERVICE, MeshServiceStatus
 from mesh.overview import Status, dataplane_status, insight_of, zone_proxy_status, zone_status
 from mesh.proxies.readiness import closed_ports_in, takes_traffic
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.registry import KINDS
 from mesh.resource import ROLE, ZONE_TAG, Resource
 from raftmesh_base.json_types import Json
@@ -89,6 +89,7 @@ def _mesh(reader: Reader, mesh: str) -> MeshInsight:
                 supported.add(backend, status)
     gateways = _Counts(by_type["gateway_builtin"] + by_type["gateway_delegated"])
     resources = _resources(reader, mesh)
+    is_exclusive = services_mode(reader, mesh) == "Exclusive"
     return MeshInsight(
         dataplanes=_Counts(gateways + by_type["standard"]).stat(),
         dataplanes_by_type=DataplanesByType(
@@ -98,7 +99,7 @@ def _mesh(reader: Reader, mesh: str) -> MeshInsight:
         resources=resources,
         dp_versions=DpVersions(kuma_dp=kuma_dp.stats(), envoy=envoy.stats()),
         mtls=MeshMtls(issued_backends=issued.stats(), supported_backends=supported.stats()),
-        services=None if _is_exclusive(reader, mesh) else _service_stat(service_insight(reader, mesh)),
+        services=None if is_exclusive else _service_stat(service_insight(reader, mesh)),
     )
 
 
@@ -117,8 +118,8 @@ def _versions(insight: Resource | None) -> tuple[str, str]:
     return kuma_dp, envoy
 
 
-def _resources(reader: Reader, mesh: str | None) -> dict[str, Stat]:
-    """The number of resources of each mesh-scoped kind; for None, of all meshes. Kinds without any are left out."""
+def _resources(reader: Reader, mesh: str) -> dict[str, Stat]:
+    """The number of resources of each kind in a mesh. Kinds without any are left out."""
     kinds = (kind.name for kind in KINDS.values() if kind.scope == "mesh" and kind.path)
     totals = {kind: len(reader.list(kind, mesh)) for kind in kinds if kind not in _OBSERVED}
     return {kind: Stat(total=total) for kind, total in totals.items() if total}
@@ -147,7 +148,7 @@ def service_insight(reader: Reader, mesh: str) -> Resource:
 
 def _services(reader: Reader, mesh: str) -> dict[str, Service]:
     proxies: dict[str, list[tuple[Resource, Resource | None]]] = {}
-    is_exclusive = _is_exclusive(reader, mesh)
+    is_exclusive = services_mode(reader, mesh) == "Exclusive"
     for dataplane in DATAPLANE.list(reader, mesh):
         if is_exclusive and not dataplane.spec.is_delegated_gateway:
             continue
@@ -157,15 +158,10 @@ def _services(reader: Reader, mesh: str) -> dict[str, Service]:
     return {service: _service(service, proxies[service]) for service in sorted(proxies)}
 
 
-def _is_exclusive(reader: Reader, mesh: str) -> bool:
-    stored = MESH.get(reader, "", mesh)
-    return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
-
-
 def one_service(reader: Reader, mesh: str, service: str) -> Service | None:
     """Return a service as in the ServiceInsight, read from its own proxies only; None if it has none."""
-    keys = reader.lookup("dataplane_by_service", mesh, service)
-    proxies = [(dataplane, insight_of(dataplane, reader)) for key in keys if (dataplane := reader.get(*key))]
+    dataplanes = indexed(reader, "dataplane_by_service", mesh, service)
+    proxies = [(dataplane, insight_of(dataplane, reader)) for dataplane in dataplanes]
     return _service(service, proxies) if proxies else None
 
 
@@ -242,7 +238,7 @@ def global_insight(reader: Reader, now: str) -> Json:
 def _counted_services(reader: Reader, mesh: str) -> Iterator[Service]:
     """Yield the type and status of each service of a mesh. MeshServices count where they have replaced the tags."""
     yield from (service_insight(reader, mesh).spec.services or {}).values()
-    if not _is_exclusive(reader, mesh):
+    if services_mode(reader, mesh) != "Exclusive":
         return
     yield from (Service(service_type="external") for _ in reader.list("MeshExternalService", mesh))
     for service in MESH_SERVICE.list(reader, mesh):

@@ -10,6 +10,8 @@ LABEL_NAME_CHARS_MAX = 63
 LABEL_VALUE_CHARS_MAX = 63
 # RFC 1035: the longest host name; also for hostnames of listeners and templates.
 HOSTNAME_CHARS_MAX = 253
+# Envoy rejects token buckets that are refilled more often than every 50 ms.
+RATE_INTERVAL_MIN_NS = 50_000_000
 # Keys that the control plane generates: 8192 bits would take a minute.
 NEW_RSA_BITS_MAX = 4096
 # A provided CA in a Mesh: a certificate chain, and an RSA key of 8192 bits.

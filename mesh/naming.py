@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, NamedTuple
 
+from mesh.kinds.common import ports_of
 from mesh.limits import NAME_CHARS_MAX
 from mesh.registry import KINDS
 from mesh.resource import (
@@ -194,10 +195,8 @@ def sni(destination: Kri, section: str) -> str:
 
 def snis(resource: Resource) -> list[dict[str, Any]]:
     """Return the server name of each port of a destination, as the API returns it; [] without ports."""
-    match = getattr(resource.spec, "match", None)
-    ports = (match,) if match is not None else getattr(resource.spec, "ports", None) or ()
     own = envoy_identifier_of(resource) if resource.kind == "MeshExternalService" else identifier_of(resource)
-    return [{"port": p.port, "sni": sni(own, section_of(getattr(p, "name", None), p.port))} for p in ports]
+    return [{"port": port.port, "sni": sni(own, port.section)} for port in ports_of(resource)]
 
 
 # --- Envoy's resources -------------------------------------------------------------------

@@ -23,6 +23,11 @@ class Reader(Protocol):
         """Sorted keys of a secondary index (mesh.view.INDEXES); depends on (index, *parts)."""
 
 
+def indexed(reader: Reader, index: str, *parts: str) -> list[Resource]:
+    """Return the resources under a key of a secondary index, sorted by their keys."""
+    return [resource for key in reader.lookup(index, *parts) if (resource := reader.get(*key)) is not None]
+
+
 class NoResources:
     """A Reader of an empty mesh."""
 

@@ -184,3 +184,8 @@ def reaches_other_namespaces(labels: Mapping[str, str]) -> bool:
 def is_binding(labels: Mapping[str, str]) -> bool:
     """Return whether these are the labels of a binding policy. A namespace's policy never is one."""
     return labels.get(BINDING) == "true" and labels.get(POLICY_ROLE, "system") == "system"
+
+
+def differs(one: Resource | None, other: Resource | None) -> bool:
+    """Return whether two versions of a resource differ in their spec or labels. None means that it does not exist."""
+    return (one and (one.spec, one.labels)) != (other and (other.spec, other.labels))

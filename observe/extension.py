@@ -3,7 +3,6 @@
 from functools import partial
 
 from cp.api.context import Context
-from cp.api.resources.restoration import why_not_undoable
 from cp.process.extensions import Component, Extension, Stage
 from cp.process.worker import Worker
 from cp.proxies.server.server import ReportSinks
@@ -44,7 +43,7 @@ def _add_services(worker: Worker) -> None:
         more_methods=lambda admit, watch: TapStreams(admit, watch, taps).methods(),
     )
     worker.services.add(traffic, taps, zones, sinks, TrafficReviewer(context))
-    worker.services.add(Diagnostician(context, lambda commit: not why_not_undoable(commit)))
+    worker.services.add(Diagnostician(context))
     worker.metrics.registry.register(Expirations(context))
 
 

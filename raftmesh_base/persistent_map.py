@@ -4,7 +4,7 @@ The order of its items differs between processes, whatever PYTHONHASHSEED is. So
 """
 
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
-from typing import Any, Self, cast, overload
+from typing import Any, cast, overload
 
 from rpds import HashTrieMap
 
@@ -84,12 +84,6 @@ class MapMutation[K, V](Map[K, V], MutableMapping[K, V]):
 
     def __delitem__(self, key: K) -> None:
         self._trie = self._trie.remove(key)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        pass
 
     def finish(self) -> Map[K, V]:
         """Return an immutable map with the current contents."""

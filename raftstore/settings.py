@@ -1,10 +1,7 @@
-"""The settings of a replica. They are validated on creation; errors name the field."""
+"""The settings of a replica. IDs and addresses are validated on creation; errors name the field."""
 
-import json
-from annotationlib import Format, get_annotations
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Any
+from dataclasses import dataclass, field
 
 from raftstore import limits
 from raftstore.consensus.raft_config import RaftConfig
@@ -15,7 +12,6 @@ from raftstore.net.certificates import BadCertificate, check_node_id
 DEFAULT_PORT = 5683
 # All addresses of IPv4 and IPv6.
 DEFAULT_LISTEN = f":{DEFAULT_PORT}"
-ELECTION_S_MIN = 0.1
 # Entries applied in one event-loop iteration. Each may contain ENTRY_TXNS_MAX transactions of some 30 microseconds.
 APPLY_BATCH = 8
 
@@ -35,7 +31,6 @@ class StoreConfig:
         tls_dir: The directory with ca.pem, <node_id>.pem and <node_id>.key. It is required if there are peers.
         cluster_id: Defaults to the CA's cluster ID (raftstore/net/certificates.py), or to the node ID without TLS.
         join: Whether this replica waits to be added, instead of being an initial voter.
-        recover_from_peers: Whether to move the data aside, without deleting it, and fetch it from the other replicas.
         socket_path: The Unix socket for workers, or "" for none.
         election_timeout_min_s: The shortest election timeout (raftstore/consensus/raft_config.py).
         election_timeout_max_s: The longest election timeout.
@@ -52,7 +47,6 @@ class StoreConfig:
     tls_dir: str = ""
     cluster_id: str = ""
     join: bool = False
-    recover_from_peers: bool = False
     socket_path: str = ""
     election_timeout_min_s: float = 0.3
     election_timeout_max_s: float = 0.6
@@ -77,23 +71,9 @@ class StoreConfig:
             raise BadConfig(
                 "tls_dir: must be set, because replicas use mutual TLS; create certificates with `raftmesh cert`"
             )
-        if self.recover_from_peers and not self.others():
-            raise BadConfig("recover_from_peers: there are no peers to recover from")
-        try:
-            self.raft()
-        except ValueError as error:
-            raise BadConfig(str(error).removeprefix("RaftConfig.")) from error
-        for name in ("snapshot_entries", "snapshot_bytes", "keep_entries"):
-            if getattr(self, name) < 1:
-                raise BadConfig(f"{name}: {getattr(self, name)} must be at least 1")
 
     def raft(self) -> RaftConfig:
-        """Return the settings of the Raft core. Raises ValueError naming an invalid one."""
-        if self.election_timeout_min_s < ELECTION_S_MIN:
-            raise ValueError(
-                f"election_timeout_min_s = {self.election_timeout_min_s:g}: must be at least {ELECTION_S_MIN} s, or a "
-                "brief system pause triggers an election"
-            )
+        """Return the settings of the Raft core."""
         return RaftConfig(
             election_timeout_min_s=self.election_timeout_min_s,
             election_timeout_max_s=self.election_timeout_max_s,
@@ -108,48 +88,6 @@ class StoreConfig:
     def first_voters(self) -> list[str]:
         voters = {*self.peers, self.node_id}
         return sorted(voters - {self.node_id} if self.join else voters)
-
-    @classmethod
-    def from_json(cls, text: str) -> StoreConfig:
-        """Parse and validate a replica's settings from JSON. Raises BadConfig, which names the invalid field."""
-        try:
-            given: Any = json.loads(text)
-        except ValueError as error:
-            raise BadConfig(f"the configuration is not JSON: {error}") from error
-        if not isinstance(given, dict):
-            raise BadConfig("the configuration must be a JSON object")
-        known = get_annotations(cls, format=Format.STRING)
-        for name, value in given.items():
-            if name not in known:
-                raise BadConfig(f"{name}: no such setting; known settings: {', '.join(known)}")
-            _check_type(name, known[name], value)
-        for name in ("node_id", "data_dir"):
-            if name not in given:
-                raise BadConfig(f"{name}: must be set")
-        return cls(**given)
-
-    def to_json(self) -> str:
-        return json.dumps(asdict(self))
-
-
-_TYPES: dict[str, tuple[type, ...]] = {
-    "str": (str,),
-    "bool": (bool,),
-    "int": (int,),
-    "float": (int, float),
-    "Mapping[str, str]": (dict,),
-    "Sequence[str]": (list,),
-}
-
-
-def _check_type(name: str, wanted: str, value: object) -> None:
-    right = isinstance(value, _TYPES[wanted]) and (wanted == "bool" or not isinstance(value, bool))
-    if right and isinstance(value, dict):
-        right = all(isinstance(item, str) for item in value.values())
-    if right and isinstance(value, list):
-        right = all(isinstance(item, str) for item in value)
-    if not right:
-        raise BadConfig(f"{name}: {value!r:.60} is not of type {wanted}")
 
 
 def parse_address(name: str, text: str) -> Address:

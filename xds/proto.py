@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+from google.protobuf.descriptor_database import DescriptorDatabase
 from google.protobuf.message import DecodeError, Message
 
 _DESCRIPTORS = Path(__file__).with_name("descriptors.bin")
@@ -32,39 +33,6 @@ TYPE_PREFIX = "type.googleapis.com/"
 
 class UnknownMessage(LookupError):
     """The name is not a message of Envoy's v3 API."""
-
-
-class _Files:
-    """The descriptor database behind the pool: files by name and by the symbols they define."""
-
-    def __init__(self, files: descriptor_pb2.FileDescriptorSet) -> None:
-        self._by_name = {file.name: file for file in files.file}
-        self._by_symbol: dict[str, descriptor_pb2.FileDescriptorProto] = {}
-        for file in files.file:
-            prefix = file.package + "." if file.package else ""
-            for message in file.message_type:
-                self._index(file, prefix, message)
-            for enum in file.enum_type:
-                self._by_symbol[prefix + enum.name] = file
-
-    def _index(
-        self,
-        file: descriptor_pb2.FileDescriptorProto,
-        prefix: str,
-        message: descriptor_pb2.DescriptorProto,
-    ) -> None:
-        name = prefix + message.name
-        self._by_symbol[name] = file
-        for nested in message.nested_type:
-            self._index(file, name + ".", nested)
-        for enum in message.enum_type:
-            self._by_symbol[f"{name}.{enum.name}"] = file
-
-    def FindFileByName(self, name: str) -> descriptor_pb2.FileDescriptorProto:
-        return self._by_name[name]
-
-    def FindFileContainingSymbol(self, symbol: str) -> descriptor_pb2.FileDescriptorProto:
-        return self._by_symbol[symbol]
 
 
 class _LockedPool:
@@ -83,7 +51,10 @@ class _LockedPool:
     @cached_property
     def _pool(self) -> descriptor_pool.DescriptorPool:
         data = zlib.decompress(_DESCRIPTORS.read_bytes())
-        return descriptor_pool.DescriptorPool(_Files(descriptor_pb2.FileDescriptorSet.FromString(data)))
+        database = DescriptorDatabase()
+        for file in descriptor_pb2.FileDescriptorSet.FromString(data).file:
+            database.Add(file)
+        return descriptor_pool.DescriptorPool(database)
 
     def message_class(self, full_name: str) -> type[Message]:
         with self._lock:

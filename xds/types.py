@@ -180,6 +180,13 @@ class Delta(NamedTuple):
 type Snapshot = Mapping[str, Mapping[str, Encoded]]
 
 
+GRPC_STATUSES = (
+    "OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS",
+    "PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED",
+    "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED",
+)  # fmt: skip
+"""gRPC's status codes, in the order of their numbers."""
+
 STAT_SCOPE = "raftmesh"
 """The prefix of the statistics that count traffic (xds/envoy/messages/traffic_stats.py)."""
 LATENCY_BOUNDS_MS = (

@@ -10,9 +10,7 @@ data directory, mapped into memory, so that recording and reading them takes no 
 zero.
 """
 
-import argparse
 import contextlib
-import logging
 import mmap
 import os
 import struct
@@ -22,13 +20,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-import uvloop
-
+from chaos.standalone_store import main
 from raftstore.driver.interface import Driver, Links
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.replica.core import ReplicaCore
 from raftstore.replica.timers import TICK_S
-from raftstore.service.store_process import run_store
 from raftstore.settings import StoreConfig
 from raftstore.state.storage import Storage
 
@@ -133,14 +129,5 @@ class Gauged(Replica):
     core_type = GaugedCore
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser("bench.store.stall_store")
-    parser.add_argument("--config-json", required=True)
-    config = StoreConfig.from_json(parser.parse_args().config_json)
-    logging.basicConfig(level="INFO", format="%(asctime)s.%(msecs)03d %(message)s", datefmt="%H:%M:%S")
-    uvloop.run(run_store(config, replica_type=Gauged))
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(replica_type=Gauged))

@@ -11,18 +11,15 @@ a file beside the socket). It adds one request, a linearizable read of one value
 for which a worker would use its view. Only for benchmarks, because clients are not authenticated.
 """
 
-import argparse
 import asyncio
-import logging
 import sys
 from pathlib import Path
 
+from chaos.standalone_store import main
 from raftstore.errors import StoreError
 from raftstore.net.frames import Value
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.server import Connection, Service
-from raftstore.service.store_process import run
-from raftstore.settings import StoreConfig
 from raftstore.types import Key
 
 
@@ -73,14 +70,5 @@ def tcp_port_file(socket_path: str) -> Path:
     return Path(socket_path).with_suffix(".port")
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser("bench.store.tcp_store")
-    parser.add_argument("--config-json", required=True)
-    given = parser.parse_args()
-    logging.basicConfig(level="INFO", format="%(asctime)s.%(msecs)03d %(levelname)s %(message)s")
-    config = StoreConfig.from_json(given.config_json)
-    return run(config, TcpService)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(make_service=TcpService))

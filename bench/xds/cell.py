@@ -27,13 +27,13 @@ from bench.xds.bench_derive import MESH
 from bench.xds.envoys import open_many_files
 from bench.xds.meshes import JOINING, Mesh
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.proxy_nodes import OWN
 from cp.process.garbage_collection import configure_worker_gc, resident_bytes
 from xds.config_source import NodeInfo
 from xds.envoy.limits import LINGER_S
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.protocol.effects import Acked, Effect, Nacked, Send
-from xds.server.ads_server import AdsServer
 from xds.server.stream import Stream
 
 QUIET_S = 0.05  # nothing in flight for this long: it was the last ACK
@@ -132,7 +132,7 @@ class Cell:
             linger=partial(loop.call_later, LINGER_S),
         )
         self.turns = Turns()
-        server, self.bare = AdsServer(self.source, admit_all(), [self.meter]), BareServer()
+        server, self.bare = ListeningAdsServer(self.source, admit_all(), [self.meter]), BareServer()
         before_bytes = resident_bytes()
         load = await start_load(await server.start("127.0.0.1:0"), f"{MESH}.dp-", *SECRETS)
         bare_load = await start_load(await self.bare.start(), "bare-", "--ack-only")

@@ -35,9 +35,9 @@ from chaos.consistency.history import (
 from chaos.consistency.linearizability import Operation
 from chaos.consistency.watch_client import Watcher
 from chaos.guarantees import Acked, Atomic, ReadAt, Served
+from chaos.harness.api_client import FAILURES, ApiClient
 from chaos.waiting import Timeout, eventually
 from cp.limits import INDEX_WAIT_S
-from cp.net.api_client import FAILURES, ApiClient
 from raftmesh_api.headers import REQUEST_ID_HEADER
 from raftmesh_api.transport.responses import ApiResponse
 from raftstore.types import Key, Outcome

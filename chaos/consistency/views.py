@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from chaos.consistency.history import Stalled
 from chaos.guarantees import Convergent, Violation
-from cp.net.api_client import FAILURES, ApiClient
+from chaos.harness.api_client import FAILURES, ApiClient
 
 CHECK_S = 60.0
 RETRY_S = 0.2

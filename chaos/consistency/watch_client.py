@@ -12,7 +12,7 @@ from typing import Any
 
 from chaos.consistency.history import MESH, PLURAL, Unforeseen, key_of, told_by_watch, value_of
 from chaos.guarantees import Violation
-from cp.net.api_client import FAILURES, ApiClient, events
+from chaos.harness.api_client import FAILURES, ApiClient, events
 from raftmesh_api.headers import MIN_INDEX_HEADER
 from raftstore.types import (
     Bookmark,

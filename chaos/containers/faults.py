@@ -62,7 +62,10 @@ async def proxied(rig: Containers, how: tuple[str, ...]) -> AsyncIterator[None]:
             stack.push_async_callback(engine.disconnect, place.network, place.container)
 
         async def carried() -> bool:
-            found = [await engine.said(proxy) for proxy in proxies]
+            streams = {"stdout": "true", "stderr": "true"}
+            found = [
+                str(await engine.call("GET", f"/containers/{proxy}/logs", query=streams)) for proxy in proxies
+            ]
             return sum(fault_proxy.CARRIES in text for text in found) >= len(proxies) // 2
 
         await noticed("replicas communicate through the proxies", carried)
@@ -72,7 +75,7 @@ async def proxied(rig: Containers, how: tuple[str, ...]) -> AsyncIterator[None]:
 async def _proxy(
     rig: Containers, name: str, place: Place, how: tuple[str, ...], stack: AsyncExitStack
 ) -> str:
-    """Start a proxy with the name by which peers find the replica `name`. Returns its id."""
+    """Start a proxy with the name by which peers find the replica `name`. Returns its own name."""
     taken = [each for each in place.names if each.startswith(RAFT_NAMES)]
     body = {
         "Image": place.image,
@@ -83,7 +86,8 @@ async def _proxy(
         "HostConfig": {"NetworkMode": place.network, "Init": True},
         "NetworkingConfig": {"EndpointsConfig": {place.network: {"Aliases": taken}}},
     }
-    proxy = await rig.engine.create(f"{rig.project}-proxy-{name}", body)
+    proxy = f"{rig.project}-proxy-{name}"
+    await rig.engine.call("POST", "/containers/create", body, {"name": proxy})
     stack.push_async_callback(rig.engine.remove, proxy)
     await rig.engine.act(proxy, "start")
     return proxy

@@ -11,8 +11,8 @@ from typing import Any
 
 from chaos.consistency import replica_log
 from chaos.consistency.history import Stalled, commits_of_workload
+from chaos.harness.api_client import FAILURES, ApiClient
 from chaos.waiting import eventually, timeout_as
-from cp.net.api_client import FAILURES, ApiClient
 from raftmesh.compose.docker_api import Engine, EngineError
 from raftmesh.compose.faults import PROJECT, SERVICE, Cluster
 from raftstore.types import Commit

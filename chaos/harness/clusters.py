@@ -12,6 +12,7 @@ from typing import Any
 from chaos.commands import run
 from chaos.consistency.history import commits_of_workload
 from chaos.consistency.replica_log import read_log
+from chaos.harness.api_client import FAILURES, ApiClient
 from chaos.harness.kuma import RAFTMESH, launch_control_plane
 from chaos.harness.machines import Machine
 from chaos.harness.namespaces import RAFT_PORT
@@ -19,7 +20,6 @@ from chaos.trials import DEADLINE_S, RigFailed, merged, path_of
 from chaos.waiting import eventually
 from cp.auth.token_claims import user_claims
 from cp.auth.tokens import new_key, public_pem, sign
-from cp.net.api_client import FAILURES, ApiClient
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME
 from raftmesh.demo.launcher import THIS_BUILD, replica_process

@@ -15,12 +15,12 @@ from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.exceptions import H2Error
 
+from chaos.harness.api_client import ApiClient
 from chaos.harness.clusters import API_PORT, PROXY_PORT, Cluster
 from chaos.harness.mesh import MeshHarness
 from chaos.hostile.promises import ClientCostsAreBounded, OwnRightsOnly
 from chaos.hostile.trial import Examples
 from chaos.waiting import eventually
-from cp.net.api_client import ApiClient
 from xds.server import ads_server as ads
 
 # As docs/security/threat-model.md lists them. The others of these paths check a credential in their body.

@@ -9,6 +9,7 @@ from kds.apply.batch import Batch
 from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.kuma.encoding import Encoded
 from kds.kuma.responding import RespondingSession, Send
+from kds.kuma.steps import Steps
 from kds.kuma.subscribing import Received, SubscribingSession
 from mesh.records.links import Held
 from mesh.view import Changes, View
@@ -69,8 +70,8 @@ class AcknowledgesBeforeWriting(Build):
     name = "kds-acknowledges-before-writing"
 
     class subscribing(SubscribingSession):
-        def receive(self, data: bytes) -> list[Send | Received]:
-            effects = super().receive(data)
+        def receive(self, data: bytes) -> Steps[list[Send | Received]]:
+            effects = yield from super().receive(data)
             answers = [self.stored(each) for each in effects if isinstance(each, Received)]
             return [*(answer for each in answers for answer in each), *effects]
 
@@ -92,12 +93,13 @@ class TakesDifferencesForComplete(Build):
     name = "kds-takes-differences-for-complete"
 
     class subscribing(SubscribingSession):
-        def receive(self, data: bytes) -> list[Send | Received]:
+        def receive(self, data: bytes) -> Steps[list[Send | Received]]:
+            effects = yield from super().receive(data)
             return [
                 replace(each, message=replace(each.message, is_complete=True))
                 if isinstance(each, Received)
                 else each
-                for each in super().receive(data)
+                for each in effects
             ]
 
 

@@ -21,6 +21,7 @@ from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest
 from kds.kuma.node import make_node, receiver_of
 from kds.kuma.responding import RespondingSession, Send
+from kds.kuma.steps import Steps
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
@@ -37,6 +38,16 @@ KINDS = ("MeshTimeout", "MeshRetry", "MeshCircuitBreaker")
 KEPT = ("kept-1", "kept-2")
 TAKEN = "taken"  # the other side has a resource of its own under the name of this one's copy, and refuses it
 OTHERS = ("a", "b", "c", TAKEN)
+
+
+def at_once[T](steps: Steps[T]) -> T:
+    """Run a stepwise computation to its end without pausing, and return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: T = end.value
+            return result
 
 
 class Broken(AssertionError):
@@ -156,7 +167,7 @@ class Link:
             request = self.requests.popleft()
             self.responses.extend(self.answering.receive(request.data, 0.0))
         elif self.responses:
-            for effect in self.subscribing.receive(self.responses.popleft().data):
+            for effect in at_once(self.subscribing.receive(self.responses.popleft().data)):
                 if isinstance(effect, Received):
                     self.writes.append(effect)
                 else:

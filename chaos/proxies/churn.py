@@ -63,6 +63,7 @@ def _scaled_limits(scale: int) -> Patches:
     feed = {"age_ms_max": limits.FEED_AGE_MS_MAX // scale, "replay_max": limits.FEED_REPLAY_MAX // scale}
     divided = (
         "cp.enrollment.pruning:LOOK_S",
+        "cp.runtime.view.history:DEPARTED_INSIGHTS_MAX",
         "raftstore.limits:REQUESTS_REMEMBERED_MIN",
         "raftstore.limits:REQUESTS_REMEMBERED_MS",
         "observe.traffic.limits:STEPS",

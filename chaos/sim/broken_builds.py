@@ -214,7 +214,7 @@ class _DeletesSnapshotBeingWritten(SmallWrites):
     """Deletes old snapshots, including the file that is being written."""
 
     @staticmethod
-    def prune(disk: Disk, keep: int = 1, spare: Collection[str] = ()) -> list[str]:
+    def prune(disk: Disk, spare: Collection[str] = ()) -> list[str]:
         return prune(disk)
 
 

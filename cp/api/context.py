@@ -73,3 +73,8 @@ class Context:
     def zone(self) -> str:
         """The present name of this zone."""
         return zone_name(self.config, self.live.view)
+
+    @property
+    def own_zone(self) -> str:
+        """The name of the local zone, or "" on Global."""
+        return "" if self.config.mode == "global" else self.zone

@@ -15,7 +15,7 @@ import orjson
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.resources.overviews import OLDER
+from cp.api.resources.overviews import kind_of_plural
 from cp.api.routing import PARAMETER, Operation, Route, route, served_routes, template_of
 from cp.api.schemas import (
     ANYTHING,
@@ -32,7 +32,7 @@ from cp.api.schemas import (
 from cp.auth.rights import Right, Scope
 from mesh.documents.json_schema import components
 from mesh.kinds.base import Kind
-from mesh.registry import KINDS, kind_by_path
+from mesh.registry import KINDS
 from raftmesh_api.endpoint import NO_BODY
 from raftmesh_api.version import version
 
@@ -104,8 +104,7 @@ def _operations(declared: Route) -> Iterator[tuple[str, str, Operation]]:
         yield declared.template, declared.tag, declared.operation
         return
     for name in [plural[2]] if plural[2] else _plurals():
-        kind = kind_by_path(OLDER.get(name, name))
-        assert kind is not None, f"the route {declared.path} names an unknown kind"
+        kind = kind_of_plural(name)
         operation = _has_scope(declared.path, kind) and (declared.for_kind is None or declared.for_kind(kind))
         if operation:
             template = template_of(declared.path.replace(plural[0], name))

@@ -69,9 +69,9 @@ def describe_json(schema: Spec, description: str = "done", headers: Spec | None 
     return response | {"headers": headers} if headers else response
 
 
-def describe_media(media: str, description: str, schema: Spec | None = None) -> Spec:
+def describe_media(media: str, description: str) -> Spec:
     """Return the OpenAPI description of a response with the given media type."""
-    return {"description": description, "content": {media: {"schema": schema or TEXT}}}
+    return {"description": description, "content": {media: {"schema": TEXT}}}
 
 
 # --- parameters ---------------------------------------------------------------------------

@@ -17,17 +17,7 @@ from cp.auth import builtin_roles, role_rules, roles
 from cp.auth.proxy_binding import is_foreign_name
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
-from cp.auth.users import (
-    ADMIN,
-    ADMIN_GROUP,
-    ANONYMOUS,
-    AUTHENTICATED,
-    SYSTEM,
-    UNAUTHENTICATED,
-    User,
-    mesh_of,
-    sees_mesh,
-)
+from cp.auth.users import SYSTEM, User, mesh_of, sees_mesh
 from cp.http_errors import Problem
 from cp.limits import ACCESS_DECISIONS_MAX, ACCESS_USERS_MAX
 from cp.runtime.settings.api_server import StaticAccess, Subjects
@@ -44,19 +34,6 @@ from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, ResourceKey
 from mesh.view import KIND, Changes, View
 from raftstore.types import Commit
 
-__all__ = [
-    "ADMIN",
-    "ADMIN_GROUP",
-    "ANONYMOUS",
-    "AUTHENTICATED",
-    "UNAUTHENTICATED",
-    "Access",
-    "Edit",
-    "User",
-    "permits",
-    "require",
-]
-
 _ROLE_EVENTS = frozenset((KIND, kind, None) for kind in ROLE_KINDS)
 
 type Token = Literal[
@@ -72,25 +49,21 @@ _STATIC: dict[str, tuple[str, Callable[[StaticAccess], Subjects]]] = {
     "VIEW_CONFIG_DUMP": ("view config dump", lambda static: static.view_config_dump),
     "VIEW_STATS": ("view stats", lambda static: static.view_stats),
     "VIEW_CLUSTERS": ("view clusters", lambda static: static.view_clusters),
+    "METADATA": (
+        "access the configuration of the control plane",
+        lambda static: static.control_plane_metadata,
+    ),
 }
 # The routes for which any one of several permissions suffices.
-_ALTERNATIVES = {"GENERATE_ZONE_TOKEN": ("GENERATE_ZONE_TOKEN", "GENERATE_ZONE_CP_TOKEN")}
-_METADATA = "access the configuration of the control plane"
+_ALTERNATIVES = {
+    "GENERATE_ZONE_TOKEN": ("GENERATE_ZONE_TOKEN", "GENERATE_ZONE_CP_TOKEN"),
+    "METADATA": ("VIEW_CONTROL_PLANE_METADATA", "GENERATE_DATAPLANE_TOKEN"),
+}
 
 
 def permits(subjects: Subjects, user: User) -> bool:
     """Return whether an allow list from the settings contains the user, or one of the user's groups."""
     return user.name in subjects.users or any(group in subjects.groups for group in user.groups)
-
-
-def require(subjects: Subjects, user: User, what: str) -> None:
-    """Raise an HTTP 403 error unless an allow list contains the user, or one of the user's groups.
-
-    Args:
-        what: The refused action, which completes the message "user … cannot".
-    """
-    if not permits(subjects, user):
-        raise access_denied(user, what)
 
 
 def require_mesh(user: User, mesh: str) -> None:
@@ -172,9 +145,8 @@ class Access:
         if builtin_roles.is_limited(user) and not self._rules_of(user):
             raise access_denied(user, "use the API with this role")
         if right is Right.OPERATE:
-            self.authorize_operation(user)
-        elif right is Right.METADATA:
-            self.authorize_settings(user)
+            if not self.is_administrator(user):
+                raise access_denied(user, "operate the cluster")
         elif right is Right.WRITE:
             self._refuse_without_role(user)
             if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
@@ -184,11 +156,19 @@ class Access:
         elif right is Right.TAP:
             self.authorize_tap(user)
         elif right.name in _STATIC:
-            what, subjects = _STATIC[right.name]
-            if not self._by_roles(user):
-                require(subjects(self._static), user, what)
-            elif not roles.may_access(self._rules_of(user), *_ALTERNATIVES.get(right.name, (right.name,))):
-                raise access_denied(user, what)
+            accesses = _ALTERNATIVES.get(right.name, (right.name,))
+            self._require(user, right.name, lambda rules: roles.may_access(rules, *accesses))
+
+    def _require(self, user: User, access: str, is_granted: Callable[[Rules], bool]) -> None:
+        """Check an access by the user's rules if roles decide, and otherwise by its allow list in the settings."""
+        what, subjects = _STATIC[access]
+        is_allowed = (
+            is_granted(self._rules_of(user))
+            if self._by_roles(user)
+            else permits(subjects(self._static), user)
+        )
+        if not is_allowed:
+            raise access_denied(user, what)
 
     def authorize_resource(self, user: User, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
         """Check that the user may read or write one resource.
@@ -203,18 +183,15 @@ class Access:
             self._authorize_write_by_roles(user, kind, edit)
         else:
             # Roles have no effect now, but would grant rights as soon as RBAC is turned on.
-            if kind.admin_only or kind.name in ROLE_KINDS:
-                require(self._static.admin_resources, user, f'access the resource of type "{kind.name}"')
+            if (kind.admin_only or kind.name in ROLE_KINDS) and not self.is_administrator(user):
+                raise access_denied(user, f'access the resource of type "{kind.name}"')
             self._refuse_without_role(user)
 
     def _authorize_read(self, user: User, kind: Kind, key: ResourceKey) -> None:
-        if not kind.admin_only:
+        if not kind.admin_only or self.is_administrator(user):
             return
-        what = f'access the resource of type "{kind.name}"'
-        if not self._by_roles(user):
-            require(self._static.admin_resources, user, what)
-        elif not roles.may_read_secret(self._rules_of(user), kind, key):
-            raise access_denied(user, what)
+        if not (self._by_roles(user) and roles.may_read_secret(self._rules_of(user), kind, key)):
+            raise access_denied(user, f'access the resource of type "{kind.name}"')
 
     def _authorize_write_by_roles(self, user: User, kind: Kind, edit: Edit) -> None:
         if not roles.may_write(self._rules_of(user), edit):
@@ -244,29 +221,22 @@ class Access:
             name: The proxy name in a proxy token, or "" if it is valid for any name.
         """
         require_mesh(user, mesh)
-        what, subjects = _STATIC[access]
-        if not self._by_roles(user):
-            require(subjects(self._static), user, what)
-            return
-        rules = self._rules_of(user)
-        if not roles.may_generate(rules, access, mesh, tags):
-            raise access_denied(user, what)
-        owns_only_services = builtin_roles.is_limited(user) and not roles.may_generate(rules, access, mesh)
+        self._require(user, access, lambda rules: roles.may_generate(rules, access, mesh, tags))
+        is_limited = builtin_roles.is_limited(user)
+        owns_only_services = is_limited and not roles.may_generate(self._rules_of(user), access, mesh)
         if name and owns_only_services:
-            self._authorize_proxy_name(user, what, mesh, name, (tags or {})[SERVICE_TAG])
+            self._authorize_proxy_name(user, mesh, name, (tags or {})[SERVICE_TAG])
 
-    def _authorize_proxy_name(
-        self, user: User, what: str, mesh: str, name: str, services: Sequence[str]
-    ) -> None:
+    def _authorize_proxy_name(self, user: User, mesh: str, name: str, services: Sequence[str]) -> None:
         """Check that a service owner names a proxy after its own service, since policies can select proxies by name."""
+        what = f'generate dataplane token for the name "{name}"'
         prefix = f"{services[0]}-"
         if not f"{name}-".startswith(prefix):
-            raise access_denied(user, f'{what} for the name "{name}", which must begin with "{prefix}"')
+            raise access_denied(user, f'{what}, which must begin with "{prefix}"')
         # The prefix is not enough: `web-admin-1` begins with `web-`, but may belong to the service `web-admin`.
         if is_foreign_name(self._live.view, mesh, name, set(services)):
             raise access_denied(
-                user,
-                f'{what} for the name "{name}", which belongs to another service or is selected by a resource',
+                user, f"{what}, which belongs to another service or is selected by a resource"
             )
 
     def authorize_user_token(self, user: User, wanted: User) -> None:
@@ -298,39 +268,20 @@ class Access:
     def authorize_inspection(self, user: User, access: Look, proxy: ResourceKey) -> None:
         """Check that the user may read a proxy's Envoy config dump, statistics or clusters, as `access` selects."""
         require_mesh(user, proxy.mesh)
-        what, subjects = _STATIC[access]
-        if not self._by_roles(user):
-            require(subjects(self._static), user, what)
-        elif not roles.may_view(self._rules_of(user), access, KINDS[proxy.kind], proxy):
-            raise access_denied(user, what)
+        self._require(user, access, lambda rules: roles.may_view(rules, access, KINDS[proxy.kind], proxy))
 
     def authorize_tap(self, user: User, mesh: str = "", service: str = "") -> None:
         """Check that the user may watch a service's live requests. Without `service`, any one service suffices."""
-        what = f'tap the service "{service}"' if service else "tap services"
-        if not self._by_roles(user):
-            require(self._static.tap, user, what)
-            return
-        rules = self._rules_of(user)
+        rules = self._rules_of(user) if self._by_roles(user) else None
         key = ResourceKey("MeshService", mesh, service)
-        may_tap = (
-            roles.may_view(rules, "TAP", KINDS[key.kind], key) if service else roles.may_access(rules, "TAP")
-        )
-        if not (may_tap or roles.may_everything(rules)):
-            raise access_denied(user, what)
-
-    def authorize_settings(self, user: User) -> None:
-        """Authorize reading the settings of the control plane."""
-        if not self._by_roles(user):
-            require(self._static.control_plane_metadata, user, _METADATA)
-        elif not roles.may_access(
-            self._rules_of(user), "VIEW_CONTROL_PLANE_METADATA", "GENERATE_DATAPLANE_TOKEN"
-        ):
-            raise access_denied(user, _METADATA)
-
-    def authorize_operation(self, user: User) -> None:
-        """Check that the user may administer the control-plane cluster, such as change members or take a backup."""
-        if not self.is_administrator(user):
-            raise access_denied(user, "operate the cluster")
+        if rules is None:
+            may_tap = permits(self._static.tap, user)
+        elif service:
+            may_tap = roles.may_view(rules, "TAP", KINDS[key.kind], key) or roles.may_everything(rules)
+        else:
+            may_tap = roles.may_access(rules, "TAP") or roles.may_everything(rules)
+        if not may_tap:
+            raise access_denied(user, f'tap the service "{service}"' if service else "tap services")
 
     def _refuse_without_role(self, user: User) -> None:
         if self._by_roles(user) or self.is_administrator(user):

@@ -3,7 +3,6 @@
 The control plane logs this summary at each start, and `raftmesh doctor` shows it.
 """
 
-import ipaddress
 import logging
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -14,6 +13,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import writes_need_role
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.reader import Reader
+from raftmesh_api.transport.urls import is_loopback
 
 # Rights that only administrators have by default, with what they permit.
 _RESTRICTED = {
@@ -137,14 +137,6 @@ def _by_role(reader: Reader) -> Iterator[Grant]:
         remedy = "see `raftmesh get access-role-bindings`"
         what = f"write everything (an AccessRoleBinding of the group {AUTHENTICATED} grants it; {remedy})"
         yield Grant("every user with a token", what, is_risky=True)
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a port on this interface can only be reached from the same machine."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def summary(granted: Iterable[Grant]) -> str:

@@ -23,17 +23,17 @@ class Requester:
         """Raise Problem if the user may not read a resource, or, with `edit`, may not make that change."""
         self.access.authorize_resource(self.user, kind, key, edit)
 
-    def may_see(self, kind: Kind, key: ResourceKey) -> bool:
+    def may_see(self, key: ResourceKey) -> bool:
         """Return whether the user may read a resource."""
         try:
-            self.allowed(kind, key)
+            self.allowed(KINDS[key.kind], key)
         except Problem:
             return False
         return True
 
     def may_see_proxies(self, mesh: str) -> bool:
         """Return whether the user may read all Dataplanes of a mesh, and so their traffic."""
-        return self.may_see(KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
+        return self.may_see(ResourceKey("Dataplane", mesh, ""))
 
     def mesh_in_scope(self, mesh: str) -> bool:
         """Return whether the user may know that a mesh exists. The mesh "" means cluster-wide resources."""

@@ -11,7 +11,9 @@ The semantics follow Kong Mesh's documentation, and the narrower reading where t
 never grants more than it does there.
 """
 
+import glob
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
 from itertools import product
 from typing import Any, NamedTuple
 
@@ -341,17 +343,4 @@ def _allowed_token_tags(qualifier: Qualifier, tags: Mapping[str, Sequence[str]])
 
 def _matches(pattern: str, text: str) -> bool:
     """Return whether `text` matches a pattern in which `*` is a wildcard. No pattern causes backtracking."""
-    first, *rest = pattern.split("*")
-    if not rest:
-        return pattern == text
-    last = rest.pop()
-    if len(text) < len(first) + len(last) or not (text.startswith(first) and text.endswith(last)):
-        return False
-    at = len(first)
-    end = len(text) - len(last)
-    for part in rest:
-        position = text.find(part, at, end)
-        if position < 0:
-            return False
-        at = position + len(part)
-    return True
+    return fnmatchcase(text, "*".join(map(glob.escape, pattern.split("*"))))

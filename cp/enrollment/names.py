@@ -10,7 +10,6 @@ from mesh.proxies.credential import credential_in
 from mesh.proxies.insights import proxy_key
 from mesh.records import JOINED_NAME
 from mesh.resource import ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 
@@ -26,9 +25,7 @@ def note_registration(context: Context, key: ResourceKey, view: View, now: float
         return None
     services = sorted(describe(dataplane, view).services)
     record = JOINED_NAME.resource(replace(holder, services=services), suffix)
-    return Writes(
-        (put_of(record),), (require_unchanged(view, record.key),), "enrolled proxies have registered"
-    )
+    return Writes.of(view, {record.key: record}, "enrolled proxies have registered")
 
 
 CONTROLLER = Controller(

@@ -11,7 +11,6 @@ from mesh.records import REFUSAL
 from mesh.records.refusals import REFUSAL_VALID_S
 from mesh.resource import Resource
 from mesh.view import View
-from raftstore.types import Delete, Key, VersionIs
 
 LOOK_S = 300.0
 DELETED_PER_TXN = 500
@@ -26,9 +25,9 @@ def prune(context: Context, key: None, view: View, now: float) -> Result:
     expired = list(islice(chain(_outdated(view, now_s), issued), DELETED_PER_TXN))
     if not expired:
         return now + LOOK_S
-    writes = tuple(Delete(Key(*record.key)) for record in expired)
-    preconditions = tuple(VersionIs(Key(*record.key), record.version) for record in expired)
-    return Writes(writes, preconditions, "tokens or refusals have expired", is_progress=True)
+    return Writes.of(
+        view, {record.key: None for record in expired}, "tokens or refusals have expired", is_progress=True
+    )
 
 
 def _outdated(view: View, now_s: float) -> Iterator[Resource]:

@@ -5,10 +5,9 @@ that was never the host's own because a router translates it, is always used. Al
 """
 
 import contextlib
-import ipaddress
 from pathlib import Path
 
-from cp.pki.certificates.own_names import default_address, own_addresses, source_address
+from cp.pki.certificates.own_names import default_address, is_routable, own_addresses, source_address
 from cp.runtime.settings.member import member_dir, seeds_of
 from cp.runtime.settings.schema import Config
 from raftmesh_base.private_files import write_private
@@ -38,17 +37,10 @@ def detect_host(config: Config) -> str:
     peers.pop(config.raft.node_id, None)
     for destination in (*seeds_of(config), *peers.values()):
         source = source_address(parse_address("peer", destination)[0])
-        if _is_routable(source):
+        if is_routable(source):
             return source
     default = default_address()
-    return default if _is_routable(default) else ""
-
-
-def _is_routable(host: str) -> bool:
-    if not host:
-        return False
-    address = ipaddress.ip_address(host)
-    return not (address.is_loopback or address.is_link_local)
+    return default if is_routable(default) else ""
 
 
 def _read(path: Path) -> str:

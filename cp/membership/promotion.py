@@ -18,13 +18,11 @@ from cp.runtime.reconciliation.reconciler import Result, RetryLater, Writes
 from mesh.records import JOINING_REPLICA
 from mesh.records.record import RECORD_KIND
 from mesh.records.values import JoiningReplica
-from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftstore.consensus.entry_types import VOTERS_MAX
 from raftstore.errors import StoreError
 from raftstore.membership.controller import CAUGHT_UP_ENTRIES
 from raftstore.port import Member, Operable, Status
-from raftstore.types import Delete, Key
 
 log = logging.getLogger(__name__)
 
@@ -141,7 +139,7 @@ class Promoter:
             if is_finished(replica, members.get(node_id), self.context.live.clock.now()):
                 key = JOINING_REPLICA.key(node_id)
                 cause = f"{node_id} is no longer joining"
-                return Writes((Delete(Key(*key)),), (require_unchanged(view, key),), cause, is_progress=True)
+                return Writes.of(view, {key: None}, cause, is_progress=True)
         unreachable = [member.id for member in status.members if not member.connected]
         self.unreachable_since = {peer: self.unreachable_since.get(peer, now) for peer in unreachable}
         unreachable_s = {peer: now - since for peer, since in self.unreachable_since.items()}

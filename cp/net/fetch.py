@@ -4,6 +4,7 @@ No server may exhaust the control plane's memory or redirect its credentials. So
 body has a size limit, redirects are returned instead of followed, and nothing is decompressed.
 """
 
+import os
 import ssl
 import urllib.request
 from collections.abc import Mapping
@@ -14,7 +15,6 @@ from urllib.parse import urlsplit
 import aiohttp
 import msgspec
 
-from cp.net.api_client import why
 from raftmesh_api.transport.urls import is_confidential
 
 
@@ -135,10 +135,20 @@ async def fetch(
         raise FetchError(f"{url}: the proxy in HTTPS_PROXY responded with status {error.status}") from None
     except (aiohttp.ClientError, OSError) as error:
         route = " through the proxy in HTTPS_PROXY" if request.get("proxy") else ""
-        raise FetchError(f"{url}{route}: {why(error, is_replica=False)}") from error
+        raise FetchError(f"{url}{route}: {why(error)}") from error
     if len(body) > bytes_max:
         raise FetchError(f"{url}: the response exceeds {bytes_max} bytes")
     return Response(response.status, body)
+
+
+def why(error: Exception) -> str:
+    """Return a short reason why a request failed, such as the operating system's "Connection refused"."""
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    if isinstance(error, aiohttp.ClientConnectorError) and not isinstance(error, aiohttp.ClientSSLError):
+        number = error.os_error.errno or 0
+        return os.strerror(number) if number > 0 else error.os_error.strerror or str(error.os_error)
+    return str(error) or type(error).__name__
 
 
 async def fetch_json[T](

@@ -137,7 +137,7 @@ class DpServer:
             max_field_size=HEADER_BYTES_MAX,
             max_headers=HEADERS_MAX,
         )
-        self._first_bytes_timeout = first_bytes_timeout
+        self.first_bytes_timeout = first_bytes_timeout
         self._listener: TlsServer | None = None
         # The client address against which each connection counts, or None if the connection was refused.
         self._connections: dict[asyncio.BaseTransport, str | None] = {}
@@ -188,10 +188,6 @@ class DpServer:
         """Return a new asyncio protocol that serves gRPC on one connection."""
         address = self._connections.get(transport)
         return self._grpc.protocol(plain_address(address) if address else "", partial(self.closed, transport))
-
-    @property
-    def first_bytes_timeout(self) -> float:
-        return self._first_bytes_timeout
 
     def opened(self, transport: asyncio.BaseTransport) -> bool:
         """Track a new connection, and return whether its address is within the connection limit."""
@@ -323,10 +319,10 @@ class _Half(asyncio.Protocol):
         allowance: The most bytes that are forwarded before `lift_limit` is called, or None for no limit.
     """
 
-    def __init__(self, lost: Callable[[], None], received: bytes = b"", allowance: int | None = None) -> None:
+    def __init__(self, lost: Callable[[], None], allowance: int | None = None) -> None:
         self._allowance = allowance
         self._lost = lost
-        self._received = received
+        self._received = b""
         self.transport: asyncio.Transport | None = None
         self.peer: asyncio.Transport | None = None
 

@@ -269,12 +269,10 @@ class Site(web.BaseSite):
         self,
         runner: web.BaseRunner,
         opened: socket.socket,
-        *,
-        ssl_context: ssl.SSLContext | None,
-        backlog: int,
+        tls: ssl.SSLContext | None,
         timeouts: ClientTimeouts,
     ) -> None:
-        super().__init__(runner, ssl_context=ssl_context, backlog=backlog)
+        super().__init__(runner, ssl_context=tls)
         self._opened = opened
         self._tls_server: TlsServer | None = None
         self.timeouts = timeouts

@@ -13,6 +13,7 @@ from prometheus_client import Counter
 from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.runtime.metrics import Metrics
 from mesh.admission.zone_naming import current_name
+from mesh.wording import some_of
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.audit import Difference, audit, copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource, demand_of
@@ -102,17 +103,13 @@ class Auditor:
         return next(self._turns, None)
 
     def _log(self, node: NodeInfo, differences: list[Difference]) -> None:
-        names = ", ".join(
+        names = [
             f"{difference.type_url.rpartition('.')[2]} {difference.name} ({difference.what})"
-            for difference in differences[:NAMES_LOGGED_MAX]
-        )
-        more = (
-            f" and {len(differences) - NAMES_LOGGED_MAX} more" if len(differences) > NAMES_LOGGED_MAX else ""
-        )
+            for difference in differences
+        ]
         log.error(
-            "the configuration of %s differs from one derived from scratch, which is a bug in raftmesh: %s%s; "
+            "the configuration of %s differs from one derived from scratch, which is a bug in raftmesh: %s; "
             "restart this replica to derive everything again",
             node.id,
-            names,
-            more,
+            some_of(names, NAMES_LOGGED_MAX),
         )

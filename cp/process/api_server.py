@@ -9,7 +9,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.net.slow_clients import Site
 from cp.pki.certificates.server_tls import api_context
-from cp.process.client_ports import BACKLOG, client_timeouts
+from cp.process.client_ports import client_timeouts
 from cp.runtime.settings.security_profile import http_host
 
 
@@ -71,6 +71,6 @@ class ApiServer:
 
     async def _serve(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> Site:
         timeouts = client_timeouts(self._settings.limits, "apiServer.limits")
-        site = Site(self._runner, listener, ssl_context=tls, backlog=BACKLOG, timeouts=timeouts)
+        site = Site(self._runner, listener, tls, timeouts)
         await site.start()
         return site

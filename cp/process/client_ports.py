@@ -72,7 +72,5 @@ async def serve_port(
         auto_decompress=False,
     )
     await runner.setup()
-    await Site(
-        runner, opened, ssl_context=tls, backlog=BACKLOG, timeouts=client_timeouts(limits, setting)
-    ).start()
+    await Site(runner, opened, tls, client_timeouts(limits, setting)).start()
     return runner.cleanup

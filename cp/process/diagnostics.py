@@ -61,7 +61,7 @@ def diagnostics_app(
     app = diagnostics_of_workers(unix_sockets) if unix_sockets else diagnostics_of(context)
     app.router.add_get("/replicas", partial(_replicas, context))
     if context.config.raft.stateful_set.name:
-        add_serving(app, why_not_serving)
+        app.router.add_get("/serving", partial(_serving, why_not_serving))
     app.middlewares.append(timed)
     return app
 
@@ -102,22 +102,15 @@ def diagnostics_of_workers(sockets: Sequence[str]) -> web.Application:
     return app
 
 
-def add_serving(app: web.Application, why_not: Callable[[], Awaitable[str]]) -> None:
-    """Add `/serving`, the pod's readiness probe (kube/replicas/readiness_probe.py).
+async def _serving(why_not: Callable[[], Awaitable[str]], request: web.Request) -> web.Response:
+    """Respond to the pod's readiness probe (kube/replicas/readiness_probe.py).
 
     Args:
         why_not: Returns why the pod is not ready, or "".
     """
-
-    async def serving(request: web.Request) -> web.Response:
-        reason = await why_not()
-        return (
-            json_response({"status": "not serving", "reason": reason}, 503)
-            if reason
-            else json_response({"status": "serving"})
-        )
-
-    app.router.add_get("/serving", serving)
+    if reason := await why_not():
+        return json_response({"status": "not serving", "reason": reason}, 503)
+    return json_response({"status": "serving"})
 
 
 class _Diagnostics:
@@ -151,9 +144,7 @@ class _Diagnostics:
 
     async def _query(self, path: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[tuple[int, str]]:
         """(status, text) of each worker; status 0 if it does not respond."""
-        return list(
-            await asyncio.gather(*(_get(socket_path, path, timeout_s) for socket_path in self._sockets))
-        )
+        return await asyncio.gather(*(_get(socket_path, path, timeout_s) for socket_path in self._sockets))
 
 
 async def _get(socket_path: str, path: str, timeout_s: float) -> tuple[int, str]:

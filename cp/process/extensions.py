@@ -17,7 +17,6 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from cp.api.context import Context
-from cp.api.routing import Route, routes_in
 from cp.runtime.queries import WorkerQueryServer
 from cp.runtime.reconciliation.controller import Mode, Placement
 from cp.runtime.settings.schema import Config
@@ -90,8 +89,3 @@ def load_extensions(config: Config) -> list[Extension[Any]]:
 def route_packages(extensions: Iterable[Extension[Any]]) -> tuple[str, ...]:
     """Return the packages that declare the routes of the core and of these extensions."""
     return ("cp.api", *(package for extension in extensions for package in extension.routes))
-
-
-def all_routes() -> tuple[Route, ...]:
-    """Return the routes of a control plane with the default settings, for the reference and for tests."""
-    return routes_in(route_packages(load_extensions(Config())))

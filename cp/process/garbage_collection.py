@@ -44,7 +44,7 @@ def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
 
     def check() -> None:
         loop.call_later(CHECK_S, check)
-        if not gc.isenabled():  # see loading()
+        if not gc.isenabled():  # see pause_collection()
             return
         gc.collect(1)
         with contextlib.suppress(OSError):  # e.g. no free file descriptor: retry at the next check

@@ -20,7 +20,7 @@ from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.net.slow_clients import Site
 from cp.pki.certificates.server_tls import write_pair
 from cp.pki.certificates.x509 import self_signed
-from cp.process.client_ports import BACKLOG, client_timeouts, listen
+from cp.process.client_ports import client_timeouts, listen
 from cp.runtime.settings.schema import Config
 from raftmesh_api.cluster import JOIN_BYTES_MAX, JOIN_CHALLENGE, JoinChallenge, JoinChallengeResponse
 from raftstore.limits import SEED_ADDRESSES_MAX
@@ -127,9 +127,7 @@ async def answering(config: Config, formation: Formation) -> AsyncIterator[None]
         https = config.api_server.https
         listener = listen(https.interface, https.port, "apiServer.https.port", is_shared=False)
         timeouts = client_timeouts(config.api_server.limits, "apiServer.limits")
-        await Site(
-            runner, listener, ssl_context=_temporary_context(), backlog=BACKLOG, timeouts=timeouts
-        ).start()
+        await Site(runner, listener, _temporary_context(), timeouts).start()
         yield
     finally:
         await runner.cleanup()

@@ -111,9 +111,7 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
             if worker.number == 0:
                 with contextlib.suppress(StoreError):
                     await _hand_over(worker.store.inner)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WITHDRAWN_S):
-                    await stop.wait()
+            if await race(stop.wait(), timeout_s=WITHDRAWN_S):
                 return
         log.info(
             "the records that this replica cannot read no longer exist on any replica; starting to serve"
@@ -138,9 +136,7 @@ async def _wait_for_key(worker: Worker, stop: asyncio.Event) -> None:
                     )
                     await store.submit(Txn((report,)))
                     reported = reason
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(backoff.failed()):
-                await stop.wait()
+        if await race(stop.wait(), timeout_s=backoff.failed()):
             return
         attempt = EncryptedStore(store, worker.config.encryption)
         if await _is_readable(attempt):

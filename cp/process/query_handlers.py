@@ -24,7 +24,7 @@ def worker_query_server(
 ) -> WorkerQueryServer:
     """Return the handlers for queries from the workers of this cluster."""
     server = WorkerQueryServer()
-    stalls = context.services.get_or_create(Stalls)
+    stalls = context.services.get(Stalls)
     server.serve(CLOCK, lambda _: context.live.clock.reading())
     server.serve(descriptors.SHORTAGE, lambda _: descriptors.shortage())
     server.serve(VIEW_INDEX, lambda _: context.live.view.index)

@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from cp.runtime.settings.member import seeds_of
 from cp.runtime.settings.ports import StoreUnusable
 from cp.runtime.settings.schema import Config
-from raftstore.errors import StoreError
-from raftstore.service.store_process import Exit, exit_of, run_store
+from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
+from raftstore.net.certificates import BadCertificate
+from raftstore.net.sockets import AddressInUse
+from raftstore.service.store_process import run_store
 from raftstore.settings import BadConfig, StoreConfig
 
 # Temporary errors, after which a restart may succeed: an address or directory that an exiting process still uses,
 # certificates that are being replaced.
-_TEMPORARY = (Exit.ADDRESS_IN_USE, Exit.DATA_DIR_IN_USE, Exit.BAD_CERTIFICATE)
+_TEMPORARY = (AddressInUse, DataDirInUse, BadCertificate)
 # Ratio of the longest and the shortest random election timeout, large enough to avoid split votes.
 _ELECTION_SPREAD = 2.0
 
@@ -53,8 +55,5 @@ def unusable_store() -> Iterator[None]:
     """Convert a StoreError that the operator has to fix into StoreUnusable."""
     try:
         yield
-    except StoreError as error:
-        reason = exit_of(error)
-        if reason in (Exit.BUG, Exit.DISK):
-            raise
-        raise StoreUnusable(f"store: cannot run: {error}", may_pass=reason in _TEMPORARY) from error
+    except (BadConfig, Corrupt, WrongDataDir, *_TEMPORARY) as error:
+        raise StoreUnusable(f"store: cannot run: {error}", may_pass=isinstance(error, _TEMPORARY)) from error

@@ -176,6 +176,7 @@ class Worker:
         self.why_not_serving: Callable[[], Awaitable[str]] = _starting
         self._add_services()
         self.environment = Environment(config, store, self.live, self.leadership, self.services, number)
+        self.services.add(Stalls(self.environment))
 
     def _create_trail(self) -> Trail:
         """Have the store record the users' changes that this worker submits, and log them."""
@@ -294,7 +295,6 @@ class Worker:
         self._telemetry.start(self.background, self._when_derived)
 
     def _serve_worker_queries(self) -> None:
-        self.services.get_or_create(Stalls).environment = self.environment
         if (workers := self.context.workers) is not None:
             server = worker_query_server(self.context, self.unreadable, self.connections, self._extensions)
             self.background.keep("unreadable records", self.unreadable.run)

@@ -6,7 +6,6 @@ from cp.runtime.reconciliation.controller import Controller, single_key
 from cp.runtime.reconciliation.reconciler import Writes
 from kds.watermarks import with_new_term
 from mesh.records import CLUSTER_VERSION
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 
@@ -23,8 +22,7 @@ class _Term:
         if CLUSTER_VERSION.get(view) is None:
             return None
         record = with_new_term(view)
-        unchanged = require_unchanged(view, record.key)
-        return Writes((put_of(record),), (unchanged,), "a leader was elected", on_applied=self._finish)
+        return Writes.of(view, {record.key: record}, "a leader was elected", on_applied=self._finish)
 
     def _finish(self) -> None:
         self.is_recorded = True

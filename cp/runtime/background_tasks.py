@@ -39,9 +39,9 @@ class BackgroundTasks:
         """The number of running tasks."""
         return len(self._tasks)
 
-    def keep(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
-        """Run `work()` until `stop`. If it raises or returns, that is a failure, and it is restarted."""
-        self._start(name, self._kept(name, work))
+    def keep(self, name: str, work: Callable[[], Awaitable[object]]) -> asyncio.Task[None]:
+        """Run `work()` until `stop`, and return its task. If it raises or returns, it has failed, and is restarted."""
+        return self._start(name, self._kept(name, work))
 
     def start(self, name: str, work: Awaitable[object]) -> asyncio.Task[None]:
         """Run work that ends by itself, once, and return its task. A failure is logged and counted, but not retried."""

@@ -34,29 +34,12 @@ _LINKS = (
     ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
     ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
 )
-_UNREACHABLE = (
-    (
-        "proxies_unreachable",
-        ("Proxies that lost their stream without deregistering; the mesh is empty for zone proxies."),
-    ),
-    (
-        "proxy_removals_held",
-        (
-            "Unreachable proxies that are not removed, because there are many or they are the last of their "
-            "service."
-        ),
-    ),
-)
 
 
 class ControllerMetrics:
-    """The metrics of controllers, labelled by controller name.
+    """The metrics of controllers, labelled by controller name."""
 
-    Args:
-        registry: None to keep them unexposed.
-    """
-
-    def __init__(self, registry: CollectorRegistry | None) -> None:
+    def __init__(self, registry: CollectorRegistry) -> None:
         name, result = ["controller"], ["controller", "result"]
         text = "Whether a controller is running in this worker."
         self.active = Gauge("controller_active", text, name, registry=registry)
@@ -74,8 +57,8 @@ class ControllerMetrics:
 class Metrics:
     """The metrics of one process."""
 
-    def __init__(self, registry: CollectorRegistry | None = None) -> None:
-        self.registry = registry if registry is not None else CollectorRegistry()
+    def __init__(self) -> None:
+        self.registry = CollectorRegistry()
         for collector in (ProcessCollector, PlatformCollector, GCCollector):
             collector(registry=self.registry)
         labels = ["handler", "method", "code"]
@@ -89,24 +72,29 @@ class Metrics:
             "Writes that were retried because of concurrent writes.",
             registry=self.registry,
         )
-        self.resources_count = Gauge(
-            "resources_count", "Resources in the view, by kind.", ["resource_type"], registry=self.registry
+        self.resources_count = self._gauge(
+            "resources_count", "Resources in the view, by kind.", "resource_type"
         )
-        self._links = {name: Gauge(name, text, ["zone"], registry=self.registry) for name, text in _LINKS}
+        self._links = {name: self._gauge(name, text, "zone") for name, text in _LINKS}
         self.view_index = self._gauge("view_index", "Log index of this worker's view.")
         self._add_raft_gauges()
-        self.dataplanes = Gauge("mesh_dataplanes", "Dataplanes of a mesh.", ["mesh"], registry=self.registry)
-        self.cluster_version = Gauge(
-            "cluster_version",
-            "The cluster version, which finishing an upgrade raises.",
-            registry=self.registry,
+        self.dataplanes = self._gauge("mesh_dataplanes", "Dataplanes of a mesh.", "mesh")
+        self.cluster_version = self._gauge(
+            "cluster_version", "The cluster version, which finishing an upgrade raises."
         )
-        self.unreadable_records = Gauge(
-            "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
+        self.unreadable_records = self._gauge(
+            "view_unreadable_records", "Records of the log that no replica can read."
         )
-        self._unreachable = [
-            Gauge(*name_and_help, ["mesh"], registry=self.registry) for name_and_help in _UNREACHABLE
-        ]
+        self._unreachable = self._gauge(
+            "proxies_unreachable",
+            "Proxies that lost their stream without deregistering; the mesh is empty for zone proxies.",
+            "mesh",
+        )
+        self._removals_held = self._gauge(
+            "proxy_removals_held",
+            "Unreachable proxies that are not removed, because there are many or they are the last of their service.",
+            "mesh",
+        )
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )
@@ -118,10 +106,7 @@ class Metrics:
         )
         self.controllers = ControllerMetrics(self.registry)
         self.watches = self._gauge("api_server_watches", "Open watch streams.")
-        self.watches_now = 0
-        info = Gauge(
-            "cp_info", "This control plane.", ["product", "version", "based_on"], registry=self.registry
-        )
+        info = self._gauge("cp_info", "This control plane.", "product", "version", "based_on")
         info.labels(PRODUCT, version(), BASED_ON_KUMA).set(1)
 
     def _add_raft_gauges(self) -> None:
@@ -132,24 +117,20 @@ class Metrics:
         self.read_only = self._gauge("raft_read_only", "Whether this replica cannot write to its disk.")
         self.sync = self._gauge("raft_disk_sync_seconds", "Median duration of the log's recent syncs.")
         self.last_backup = self._gauge("raft_last_backup_timestamp_seconds", "Time of the last backup, or 0.")
-        self.members = Gauge(
-            "raft_member_info",
-            "A member of the cluster, as this replica knows it.",
-            ["member"],
-            registry=self.registry,
+        self.members = self._gauge(
+            "raft_member_info", "A member of the cluster, as this replica knows it.", "member"
         )
-        self.member_lag = Gauge(
+        self.member_lag = self._gauge(
             "raft_member_lag_entries",
             "Log entries by which a replica is behind; reported by the leader.",
-            ["member"],
-            registry=self.registry,
+            "member",
         )
 
     def _histogram(self, name: str, text: str, labels: list[str]) -> Histogram:
         return Histogram(name, text, labels, buckets=_SECONDS, registry=self.registry)
 
-    def _gauge(self, name: str, text: str) -> Gauge:
-        return Gauge(name, text, registry=self.registry)
+    def _gauge(self, name: str, text: str, *labels: str) -> Gauge:
+        return Gauge(name, text, labels, registry=self.registry)
 
     def observe_replica(self, status: Status | None, view_index: int) -> None:
         """Update this replica's Raft and view metrics.
@@ -172,27 +153,17 @@ class Metrics:
                 if member.match_index is not None:
                     self.member_lag.labels(member.id).set(max(status.commit_index - member.match_index, 0))
 
-    @contextlib.contextmanager
-    def watching(self) -> Iterator[None]:
-        """Counts one open watch."""
-        self.watches_now += 1
-        self.watches.set(self.watches_now)
-        try:
-            yield
-        finally:
-            self.watches_now -= 1
-            self.watches.set(self.watches_now)
-
     def gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
         """Add a gauge whose value is read when the metrics are."""
-        Gauge(name, text, registry=self.registry).set_function(read)
+        self._gauge(name, text).set_function(read)
 
     def observe_unreachable(self, counts: Mapping[str, tuple[int, int]]) -> None:
         """Update the numbers of (unreachable, held) proxies by mesh. Meshes without any disappear."""
-        for position, gauge in enumerate(self._unreachable):
-            gauge.clear()
-            for mesh, numbers in counts.items():
-                gauge.labels(mesh).set(numbers[position])
+        self._unreachable.clear()
+        self._removals_held.clear()
+        for mesh, (unreachable, held) in counts.items():
+            self._unreachable.labels(mesh).set(unreachable)
+            self._removals_held.labels(mesh).set(held)
 
     def observe_links(self, links: Iterable[LinkStatus]) -> None:
         """Update the metrics of all links between zones and Global. Those of removed zones disappear."""

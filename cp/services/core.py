@@ -391,9 +391,9 @@ class Generators:
 
     def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         resource = stored or Resource(*key, labels=_first_labels(key))
-        if key.kind == "MeshService":  # policies and clients select it by this label
-            resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
         if key.kind == "MeshService":
+            # Policies and clients select it by this label.
+            resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
             generated = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
             if generated is None:
                 return None

@@ -18,10 +18,8 @@ from mesh.kinds.proxies.addresses import is_local, is_localhost
 from mesh.proxies.host_addresses import KINDS, host_names, ip_of
 from mesh.records import ALL_HOST_ADDRESSES, HOST_ADDRESS
 from mesh.records.record import RECORD_KIND
-from mesh.resource import ResourceKey
-from mesh.transactions import put_of, require_unchanged
-from mesh.view import Change, View
-from raftstore.types import Delete, Key
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
 
 log = logging.getLogger(__name__)
 
@@ -91,27 +89,17 @@ def write_for(view: View, name: str, addresses: list[str]) -> Writes | None:
         return None
     # Listeners are bound to the primary address, so it stays as long as the name has it.
     primary = HOST_ADDRESS.get(view, name)
-    changes: list[Change] = []
+    changes: dict[ResourceKey, Resource | None] = {}
     if primary is None or primary not in addresses:
         primary = addresses[0]
-        changes.append((HOST_ADDRESS.key(name), HOST_ADDRESS.resource(primary, name)))
+        changes[HOST_ADDRESS.key(name)] = HOST_ADDRESS.resource(primary, name)
     # A dual-stack name has the same hosts in both families, and callers may have no IPv6 route.
     others = sorted(address for address in set(addresses) - {primary} if (":" in address) == (":" in primary))
     listed = sorted([primary, *others[: ADDRESSES_MAX - 1]]) if others else None
     if listed != ALL_HOST_ADDRESSES.get(view, name):
         record = ALL_HOST_ADDRESSES.resource(listed, name) if listed else None
-        changes.append((ALL_HOST_ADDRESSES.key(name), record))
-    return _writes(view, changes)
-
-
-def _writes(view: View, changes: list[Change]) -> Writes | None:
-    if not changes:
-        return None
-    return Writes(
-        tuple(put_of(record) if record else Delete(Key(*key)) for key, record in changes),
-        tuple(require_unchanged(view, key) for key, _ in changes),
-        CAUSE,
-    )
+        changes[ALL_HOST_ADDRESSES.key(name)] = record
+    return Writes.of(view, changes, CAUSE) if changes else None
 
 
 def _recorded_name(state: object, key: ResourceKey, view: View) -> Iterable[str]:
@@ -155,7 +143,8 @@ class HostAddresses:
             is_silent = response is not None and response.is_silent
             return self._resolve(name, self._silent_threads if is_silent else self._threads)
         self._responses.pop(name, None)
-        return _writes(view, [(record.key(name), None) for record in _RECORDS if record.stored(view, name)])
+        deletions = {record.key(name): None for record in _RECORDS if record.stored(view, name)}
+        return Writes.of(view, deletions, CAUSE) if deletions else None
 
     async def _resolve(self, name: str, threads: ThreadPoolExecutor) -> float:
         """Look up one name. Returns when to reconcile it again."""

@@ -16,15 +16,14 @@ import msgspec
 
 from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
 from cp.runtime.reconciliation.reconciler import Result, Writes
+from cp.runtime.settings.federation import zone_name
 from mesh.kinds.services.slots import slot_table_in
 from mesh.proxies.host_addresses import ips_of
 from mesh.proxies.ingress_addresses import PROBE_SNI, advertised_addresses, members_by_zone
 from mesh.records import UNREACHABLE_ZONES
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
-from raftstore.types import Delete, Key
 
 INTERVAL_S = 30.0
 # After a failure, so that a warning disappears soon after its repair.
@@ -87,7 +86,7 @@ class IngressProbes:
         last = self._rounds.setdefault(mesh, _Round(set(recorded), recorded, now + INTERVAL_S))
         if now < last.expires_at:
             return _write_for(view, mesh, last.unreachable) or last.expires_at
-        return self._probe(mesh, _remote_ingresses(view, mesh, self._context.config.multizone.zone.name))
+        return self._probe(mesh, _remote_ingresses(view, mesh, zone_name(self._context.config, view)))
 
     async def _probe(self, mesh: str, zones: Sequence[_Ingresses]) -> float:
         results = await asyncio.gather(*map(_any_responds, zones))
@@ -156,9 +155,8 @@ def _client_hello() -> bytes:
 def _write_for(view: View, mesh: str, zones: list[str]) -> Writes | None:
     if zones == (UNREACHABLE_ZONES.get(view, mesh) or []):
         return None
-    key = UNREACHABLE_ZONES.key(mesh)
-    write = put_of(UNREACHABLE_ZONES.resource(zones, mesh)) if zones else Delete(Key(*key))
-    return Writes((write,), (require_unchanged(view, key),), CAUSE)
+    record = UNREACHABLE_ZONES.resource(zones, mesh) if zones else None
+    return Writes.of(view, {UNREACHABLE_ZONES.key(mesh): record}, CAUSE)
 
 
 def _mesh_of(state: object, key: ResourceKey, view: View) -> Iterable[str]:

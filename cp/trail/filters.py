@@ -17,7 +17,7 @@ class Filter:
 
     Attributes:
         after, until: The range of log indexes, which excludes the first and includes the second.
-        after_ms, until_ms: The same for Unix milliseconds.
+        until_ms: The latest time, in Unix milliseconds.
         mesh: Selects the Mesh itself, too.
         keys: Called for each key that the other fields select. Its result may change during a read.
         text: A part of "KIND NAME ACTOR CAUSE", in lower case.
@@ -26,7 +26,6 @@ class Filter:
 
     after: int = 0
     until: int | None = None
-    after_ms: int | None = None
     until_ms: int | None = None
     kind: str = ""
     mesh: str = ""
@@ -52,13 +51,11 @@ class Matcher:
     def __init__(self, wanted: Filter) -> None:
         self._wanted = wanted
         self._after, self._until = wanted.after, INDEX_MAX if wanted.until is None else wanted.until
-        self._after_ms = -1 if wanted.after_ms is None else wanted.after_ms
         self._until_ms = INDEX_MAX if wanted.until_ms is None else wanted.until_ms
 
-    def overlaps(self, first: str, last: str, first_ms: int = 0, last_ms: int = INDEX_MAX) -> bool:
-        """Return whether anything between two parts, and between two times, may match."""
-        is_in_time = last_ms > self._after_ms and first_ms <= self._until_ms
-        return is_in_time and index_of(last) > self._after and index_of(first) <= self._until
+    def overlaps(self, first: str, last: str, first_ms: int) -> bool:
+        """Return whether anything between two parts may match, given the earliest time among them."""
+        return first_ms <= self._until_ms and index_of(last) > self._after and index_of(first) <= self._until
 
     def rows(self, heads: Heads) -> Sequence[int]:
         """Return the rows of the matching changes. Each condition is one pass, and the cheap ones come first."""
@@ -80,7 +77,7 @@ class Matcher:
             rows = [row for row in rows if actors[owners[row]] == actor]
         for numbers, low, high in (
             (heads.indexes, self._after, self._until),
-            (heads.times_ms, self._after_ms, self._until_ms),
+            (heads.times_ms, -1, self._until_ms),
         ):
             if rows and not low < min(numbers) <= max(numbers) <= high:
                 rows = [row for row in rows if low < numbers[owners[row]] <= high]

@@ -21,7 +21,6 @@ from cp.trail.segments import (
     Part,
     contents_of,
     heads_of,
-    index_of,
     read_heads,
     read_parts,
     runs_of,
@@ -34,16 +33,6 @@ from raftstore.codec import decode_revision
 from raftstore.port import Store
 from raftstore.state.trail import key_of, without_values
 from raftstore.types import Change, Key, Revision
-
-
-class Segment(NamedTuple):
-    """The range and number of some consecutive revisions. A very large revision counts several times."""
-
-    first_index: int
-    last_index: int
-    first_ms: int
-    last_ms: int
-    revisions: int
 
 
 class Moved(Exception):
@@ -96,19 +85,6 @@ class Trail:
         contents = await self.contents()
         return window.beginning_of(self._live.history) if self._is_in_window(contents) else contents.beginning
 
-    async def segments(self) -> list[Segment]:
-        """Return an outline of the trail, oldest first, without decompressing anything."""
-        contents = await self.contents()
-        chunks = [
-            Segment(index_of(chunk.first), index_of(chunk.last), chunk.first_ms, chunk.last_ms, chunk.parts)
-            for chunk in contents.chunks
-        ]
-        newer = Filter(after=chunks[-1].last_index if chunks else 0)
-        return chunks + [
-            Segment(revision.index, revision.index, revision.time_ms, revision.time_ms, 1)
-            async for revision in self.revisions(newer, newest_first=False, with_values=False)
-        ]
-
     # --- records ------------------------------------------------------------------------------
 
     async def contents(self) -> Contents:
@@ -150,9 +126,9 @@ class Trail:
         sources = _sources(contents, newest_first)
         while sources:
             first, last, source = sources.pop()
-            times = (source.first_ms, source.last_ms) if isinstance(source, Chunk) else ()
+            first_ms = source.first_ms if isinstance(source, Chunk) else 0
             is_done = done and (first >= done if newest_first else last <= done)
-            if is_done or not matcher.overlaps(first, last, *times):
+            if is_done or not matcher.overlaps(first, last, first_ms):
                 continue
             is_partly_done = first <= done <= last  # a new chunk has replaced runs that were searched
             try:
@@ -194,20 +170,13 @@ class Trail:
             await asyncio.sleep(0)
 
 
-def resource_before(revision: Revision, change: Change) -> Resource | None:
+def resource_before(change: Change) -> Resource | None:
     """Return the former version of a resource; None if there was none, or it was not kept or cannot be read."""
-    return _resource(change.key, change.before, change.previous_version, change.created_ms, change.created_ms)
-
-
-def resource_after(revision: Revision, change: Change) -> Resource | None:
-    """Return the new version of a resource; None after a deletion, or if it was not kept or cannot be read."""
-    created_ms = change.created_ms or revision.time_ms
-    return _resource(change.key, change.after, revision.index, created_ms, revision.time_ms)
-
-
-def _resource(key: Key, value: bytes, version: int, created_ms: int, modified_ms: int) -> Resource | None:
+    if not change.before:
+        return None
+    key, created_ms = ResourceKey(*change.key), change.created_ms
     try:
-        return decode_value(ResourceKey(*key), value, version, created_ms, modified_ms) if value else None
+        return decode_value(key, change.before, change.previous_version, created_ms, created_ms)
     except BadRequest:
         return None
 

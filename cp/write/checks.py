@@ -26,6 +26,8 @@ from mesh.resource import Resource, ResourceKey
 PROCESS = "Could not process a resource"
 DELETE = "Could not delete a resource"
 MESH_NOT_FOUND = "Mesh is not found"
+# Administrators are those who may use all GlobalSecrets.
+ALL_GLOBAL_SECRETS = ResourceKey("GlobalSecret", "", "")
 
 
 class Allowed(Protocol):
@@ -33,6 +35,15 @@ class Allowed(Protocol):
 
     def __call__(self, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
         """Raise Problem unless the author may make this edit or, without `edit`, may learn of the resource."""
+
+
+def is_allowed(allowed: Allowed, key: ResourceKey, edit: Edit | None = None) -> bool:
+    """Return whether an authorization check passes."""
+    try:
+        allowed(KINDS[key.kind], key, edit)
+    except Problem:
+        return False
+    return True
 
 
 def control_plane_of(config: Config, reader: Reader) -> ControlPlane:

@@ -20,6 +20,7 @@ from cp.http_errors import not_valid
 from cp.limits import INLINE_WORK_MAX
 from cp.runtime.settings.data_source_files import file_errors
 from cp.runtime.settings.external_services import unusable_authority_errors, unusable_ca_errors
+from cp.runtime.view.cluster_version import unfinished_zone, zones_below
 from cp.write import lost_identities
 from cp.write.analysis import add_warnings
 from cp.write.checks import DELETE, PROCESS
@@ -28,9 +29,11 @@ from cp.write.operations import PutOp
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from cp.write.provided_cas import ca_errors
 from dp.opa import find_opa, rego
+from kds.link_status import permissions_of
 from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
+from mesh.admission.gated_fields import gated_fields
 from mesh.admission.kuma_versions import changes_trust_domain, fixed_domain_error, path_errors
 from mesh.admission.validation import validate_delete
 from mesh.analysis.analyzers import service_modes
@@ -91,6 +94,19 @@ def _feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[Fie
     feature = FEATURE_OF_KIND.get(update.resource.kind)
     if feature is not None and (refusal := feature.refusal(plan.reader)):
         yield FieldError("type", refusal)
+
+
+def _zone_feature_errors(plan: WriteContext, update: RequestedUpdate) -> Iterator[FieldError]:
+    """On Global, yield an error for each field of a policy that a raftmesh zone could drop from its copy."""
+    policy = update.resource
+    # An older zone may have joined after the policy was stored. Refusing the same spec would not help that zone.
+    if update.admitted.faults or (update.previous is not None and update.previous.spec == policy.spec):
+        return
+    for path, feature in gated_fields(policy.spec):
+        for link in zones_below(plan.config, plan.reader, feature.version):
+            if permissions_of(plan.reader, link.zone).allows_mesh(policy.mesh):
+                needs = f"{feature.title} needs cluster version {feature.version} in all zones"
+                yield FieldError(path, f"{needs}, and {unfinished_zone(link)}")
 
 
 def _mode_errors(plan: WriteContext, update: RequestedUpdate) -> Iterable[FieldError]:
@@ -310,6 +326,7 @@ VALIDATE: Hooks[Callable[[WriteContext, RequestedUpdate], Iterable[FieldError]]]
     ("Mesh", _mode_errors),
     ("MeshIdentity", _identity_errors),
     (KINDS, _feature_errors),
+    (POLICY_KINDS, _zone_feature_errors),
     (("Mesh", "Dataplane"), _proxyless_errors),
     ("MeshProxyPatch", _patch_errors),
     (POLICY_KINDS, _format_errors),

@@ -36,7 +36,7 @@ from mesh.proxies.selection import telling_labels
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.quarantine.substitutes import effective
 from mesh.registry import KINDS, ROUTE_KINDS, policies_with
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, differs
 from mesh.tasks.memory import release_free_memory
 from mesh.view import Change, View
 from mesh.work import pause_point
@@ -409,10 +409,10 @@ def effective_changes(made: Plan) -> list[Change]:
 
 
 def _differs(made: Plan, old: Resource | None, new: Resource | None) -> bool:
-    if old is None or new is None:
-        return old is not new
-    if old.kind != "Dataplane" or old.spec != new.spec or old.display_name != new.display_name:
-        return (old.spec, old.labels) != (new.spec, new.labels)
+    if old is None or new is None or old.kind != "Dataplane":
+        return differs(old, new)
+    if old.spec != new.spec or old.display_name != new.display_name:
+        return True
     # Otherwise, `sync --adopt` would derive the whole mesh for each batch of Dataplanes.
     return any(
         telling_labels(reader, old) != telling_labels(reader, new) for reader in (made.base, made.reader)

@@ -18,7 +18,7 @@ from mesh.documents.json_form import plain
 from mesh.kinds.security.revoked_certificates import list_of_global
 from mesh.kinds.security.revoked_instances import revocation_list_name
 from mesh.redaction import secret_references
-from mesh.resource import ResourceKey
+from mesh.resource import ResourceKey, differs
 from mesh.signing_secrets import TOKEN_KEY
 
 
@@ -68,12 +68,7 @@ def needed_secrets(edit: Edit, config: Config, *, is_strict: bool = False) -> It
 
 def _changes_revocation_list(edit: Edit) -> bool:
     """Return whether a write could take back a revocation. Labels count, because they decide what zones receive."""
-    before, after = edit
-    if (
-        before is not None
-        and after is not None
-        and (before.spec, before.labels) == (after.spec, after.labels)
-    ):
+    if not differs(*edit):
         return False
     secrets = (resource for resource in edit if resource is not None and resource.kind == "Secret")
     return any(

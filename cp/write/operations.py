@@ -136,14 +136,7 @@ def _name_of(operation: Operation) -> tuple[str, str, str]:
 
 
 def locate_problem(problem: Problem, position: int, operation: Operation) -> Problem:
-    """Return a copy of an error whose body also names the failed operation: its position, type, mesh and name."""
+    """Return an error after adding the failed operation to its body: its position, type, mesh and name."""
     kind, mesh, name = _name_of(operation)
-    where = {"position": position, "type": kind, "mesh": mesh, "name": name}
-    return Problem(
-        problem.status,
-        problem.title,
-        problem.detail,
-        problem.invalid,
-        headers=problem.headers,
-        extra=problem.extra | {"operation": where},
-    )
+    problem.extra["operation"] = {"position": position, "type": kind, "mesh": mesh, "name": name}
+    return problem

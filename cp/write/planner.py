@@ -22,6 +22,7 @@ from cp.runtime.settings.security_profile import is_strict
 from cp.write import hooks
 from cp.write.analysis import context_of_plan, with_warnings
 from cp.write.checks import (
+    ALL_GLOBAL_SECRETS,
     DELETE,
     PROCESS,
     Allowed,
@@ -33,6 +34,7 @@ from cp.write.checks import (
     decode_resource,
     document_of_object,
     expect_mesh,
+    is_allowed,
     precondition_failed,
     tolerated_mistakes,
     with_mistakes,
@@ -195,12 +197,9 @@ class _Checker:
 
     def _may_read_all_secrets(self) -> bool:
         """Return whether the author may read every secret, so that it does not matter which ones a write needs."""
-        try:
-            for kind in ("GlobalSecret", "Secret"):
-                self._allowed(KINDS[kind], ResourceKey(kind, "", ""))
-        except Problem:
-            return False
-        return True
+        return all(
+            is_allowed(self._allowed, ResourceKey(kind, "", "")) for kind in ("GlobalSecret", "Secret")
+        )
 
     def _validate(self, update: RequestedUpdate) -> None:
         """Raise Problem (400) if admission or the VALIDATE hooks have found errors in a resource."""
@@ -314,21 +313,16 @@ class _Planner(_Checker):
             return False
         if not self._own and self._plan.reader.get("Zone", "", stored.zone) is not None:
             return False
-        try:
-            self._allowed(KINDS["GlobalSecret"], ResourceKey("GlobalSecret", "", ""))
-        except Problem:
-            return False
-        return not KINDS[key.kind].read_only
+        return is_allowed(self._allowed, ALL_GLOBAL_SECRETS) and not KINDS[key.kind].read_only
 
     # --- preconditions ---------------------------------------------------------------------------
 
     def _require_record(self, key: ResourceKey, expect: Expect, previous: Resource | None) -> None:
         """Enforce the client's precondition, and make the transaction fail if the resource changes concurrently."""
         record = Key(*key)
-        if (
-            key in self._base.unreadable
-        ):  # roles cannot judge what it contains, so only administrators replace it
-            self._allowed(KINDS["GlobalSecret"], ResourceKey("GlobalSecret", "", ""))
+        if key in self._base.unreadable:
+            # Roles cannot judge what it contains, so only administrators replace it.
+            self._allowed(KINDS["GlobalSecret"], ALL_GLOBAL_SECRETS)
         if expect and not self._as_preconditions and not expect.holds(previous):
             raise precondition_failed(key, previous)
         if expect and self._as_preconditions:

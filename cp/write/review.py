@@ -136,7 +136,8 @@ class Reviewer(ABC):
         """Return the warnings of a dry run, and its impact on the proxies of this zone if that was derived.
 
         Args:
-            limit_s: Without `with_proxies`, how many seconds to look for calls that would fail; None to skip that.
+            limit_s: Without `with_proxies`, how many seconds to look for calls that would fail; None to skip that,
+                and 0 to skip the matching of policies, too.
             with_proxies: Whether to derive the configuration of all affected proxies.
         """
 

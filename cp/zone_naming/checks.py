@@ -11,6 +11,7 @@ from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.settings.federation import is_federated, zone_name
 from cp.runtime.settings.schema import Config
 from cp.zone_naming.transaction import own_resources
+from cp.zones.enrollment.meshes import describe
 from mesh.admission.zone_naming import client_entries, for_both_names, translate_spec
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
@@ -18,7 +19,7 @@ from mesh.proxies.identity import announced_ids
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GUARD_PLAN
 from mesh.registry import KINDS
-from mesh.resource import UNNAMED_ZONE, ZONE, Resource
+from mesh.resource import UNNAMED_ZONE, ZONE
 from mesh.view import View
 from mesh.wording import some_of
 from raftstore.limits import TXN_BYTES_MAX, TXN_WRITES_MAX
@@ -63,7 +64,7 @@ def traffic_blockers(before: View, after: View, name: str) -> Iterator[str]:
         for has, lacks in ((UNNAMED_ZONE, name), (name, UNNAMED_ZONE)):
             if for_both_names(entries, has, lacks) != entries:
                 yield (
-                    f"{_describe(resource)}: `from` selects clients by {ZONE}: {has}; "
+                    f"{describe(resource)}: `from` selects clients by {ZONE}: {has}; "
                     f"repeat each such entry directly after it, with {ZONE}: {lacks}"
                 )
     if any(resource.zone == name and resource.origin == "global" for resource in before.unordered()):
@@ -85,9 +86,9 @@ def notices(view: View, name: str) -> Iterator[str]:
         if resource.kind in TYPE_OF_KIND or KINDS[resource.kind].read_only:
             continue
         if translate_spec(resource, UNNAMED_ZONE, name) != resource.spec:
-            yield f"{_describe(resource)}: the zone {UNNAMED_ZONE} is replaced by {name}; do so in your files, too"
+            yield f"{describe(resource)}: the zone {UNNAMED_ZONE} is replaced by {name}; do so in your files, too"
         if translate_spec(resource, name, UNNAMED_ZONE) != resource.spec:
-            yield f"{_describe(resource)}: already refers to the zone {name}, which will be this one"
+            yield f"{describe(resource)}: already refers to the zone {name}, which will be this one"
 
 
 def text_blockers(view: View, name: str) -> Iterator[str]:
@@ -99,7 +100,7 @@ def text_blockers(view: View, name: str) -> Iterator[str]:
         for old in sorted(set(_ZONE_IN_TEXT.findall(text))):
             new = name.join(old.rsplit(UNNAMED_ZONE, 1))
             if new not in text:
-                yield f"{_describe(resource)}: contains {old!r}; make it also match {new!r}"
+                yield f"{describe(resource)}: contains {old!r}; make it also match {new!r}"
 
 
 def _spiffe_ids(view: View) -> set[str]:
@@ -115,11 +116,3 @@ def _hostnames(view: View) -> set[str]:
             with contextlib.suppress(TemplateError):
                 names.update(generated.hostname for generated in hostnames(view, service, on_global=False))
     return names
-
-
-def _describe(resource: Resource) -> str:
-    return (
-        f"{resource.kind} {resource.mesh}/{resource.name}"
-        if resource.mesh
-        else f"{resource.kind} {resource.name}"
-    )

@@ -134,8 +134,7 @@ class Claims:
         if is_being_removed(view, zone):
             reason = f"zone {zone!r} was deleted on Global, and its resources are being removed"
             return CallRefused("UNAVAILABLE", reason)
-        insight = ZONE_INSIGHT.get(view, "", zone)
-        held = holder(insight.spec if insight is not None else None)
+        held = holder(view, zone)
         if held is None or is_holder(view, zone, claimant):
             return None
         if held.global_instance_id == self._node_id:
@@ -226,8 +225,7 @@ def waiting_rival(view: View, zone: str) -> str:
 
 def is_connected(view: View, zone: str) -> bool:
     """Return whether a zone has an open KDS subscription."""
-    insight = ZONE_INSIGHT.get(view, "", zone)
-    return insight is not None and holder(insight.spec) is not None
+    return holder(view, zone) is not None
 
 
 def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder) -> Txn:

@@ -61,7 +61,7 @@ class ZoneServer:
         self.reporter = Reporter(config, store, live, is_complete)
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
-        app.add_routes(ZoneEnroller(config, store, live, resources).routes())
+        app.add_routes(ZoneEnroller(config, live, resources).routes())
         self._grpc = GlobalServer(
             self.reporter.side, kds.max_msg_size, self._register, client_of, self._record_admission
         )

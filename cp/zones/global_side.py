@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from cp.auth.token_watch import TokenWatch
@@ -42,7 +42,7 @@ from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
 from kds.kuma.zone.identity import JOINING_HEADER, MESHES_HEADER
 from kds.link_status import holder_of, permissions_of
-from kds.port import CallRefused
+from kds.port import CallRefused, read_after
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
 from kds.takeover import (
@@ -55,7 +55,7 @@ from kds.takeover import (
     why_refused,
 )
 from mesh.kinds.zone import ZONE as ZONE_KIND
-from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion
+from mesh.kinds.zone import KdsSubscription, KdsVersion
 from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
@@ -213,8 +213,7 @@ class GlobalSide:
                 connection.end("UNAVAILABLE", "a different cluster now owns the zone's name; reconnect")
             if not connection.claimed.is_set():
                 continue
-            insight = ZONE_INSIGHT.get(self._live.view, "", zone)
-            held = holder(insight.spec) if insight is not None else None
+            held = holder(self._live.view, zone)
             if ZONE_KIND.get(self._live.view, "", zone) is None:
                 connection.end("UNAVAILABLE", f"zone {zone!r} was deleted on Global")
             elif held is None or mine is None or held.id != mine.id:
@@ -289,8 +288,7 @@ class GlobalSide:
             await connection.claimed.wait()  # or until that call is refused, which ends the connection
             return
         await self._live.become_current()
-        insight = ZONE_INSIGHT.get(self._live.view, "", connection.zone)
-        if insight is None or holder(insight.spec) is None:
+        if holder(self._live.view, connection.zone) is None:
             raise CallRefused("UNAVAILABLE", "the zone has no open GlobalToZoneSync stream yet")
         if not self._may_be_separate(call):
             raise CallRefused(
@@ -377,7 +375,7 @@ class GlobalSide:
         rule = partial(ToZone, signing_keys=self._admission.gets_signing_keys(zone))
         session = RespondingSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
         connection.kuma.sending = session
-        read = _after([first], call)
+        read = read_after([first], call.read)
         await serve_call(session, self._live, read, call.write, lambda: self._progress(zone))
 
     async def _receive_copies(self, call: ZoneCall, connection: ZoneConnection) -> None:
@@ -405,7 +403,12 @@ class GlobalSide:
         copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
         connection.kuma.receiving, connection.kuma.copies = session, copies
         await subscribe(
-            session, copies, self._live, _after(unread, call), call.write, lambda: self._progress(zone)
+            session,
+            copies,
+            self._live,
+            read_after(unread, call.read),
+            call.write,
+            lambda: self._progress(zone),
         )
 
     async def _inspect(self, call: ZoneCall) -> None:
@@ -428,12 +431,3 @@ def _preconditions_of(zone: str) -> tuple[Precondition, ...]:
 
 def _claimant(call: ZoneCall) -> Holder:
     return Holder(call.client, call.key_hash, call.log)
-
-
-def _after(unread: list[bytes], call: ZoneCall) -> Callable[[], Awaitable[bytes | None]]:
-    """Return a reader that yields buffered messages first, and then those of the call."""
-
-    async def read() -> bytes | None:
-        return unread.pop(0) if unread else await call.read()
-
-    return read

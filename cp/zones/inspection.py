@@ -98,7 +98,7 @@ async def send_to_zone(
 def _served_by(reader: Reader, zone: str, aspect: str) -> tuple[str, str]:
     """The node id and the port of the replica that holds the stream. Raises Problem."""
     insight = ZONE_INSIGHT.get(reader, "", zone)
-    if insight is None or holder(insight.spec) is None:
+    if insight is None or holder(reader, zone) is None:
         raise Problem(502, TITLE, f"zone {zone!r} is offline")
     streams = insight.spec.kds_streams
     stream = getattr(streams, STREAM_FIELDS[ASPECTS[aspect].method][0]) if streams is not None else None

@@ -108,7 +108,6 @@ class LinkSession:
         link = EventLink(cluster, self._zone, is_global=False, preconditions=target.preconditions)
         identity = ZoneIdentity(
             name=self._zone,
-            instance=self._instance,
             version=BASED_ON_KUMA,
             token=target.newest_token,
             cluster=cluster.id,
@@ -190,7 +189,6 @@ class LinkSession:
             copies=CopyWriter(self._zone, self._rules, destination, held, self._hold),
             introduced=self._introduce,
             identified=identified,
-            on_progress=lambda: None,
         )
 
     def _introduce(self, first: bytes) -> None:

@@ -134,6 +134,9 @@ class LinkReports:
             if before is not None and status.protocol == "events" and status.peer_epoch is None:
                 # Keep the zone's held changes until it has compared its resources and reports them again.
                 status = replace(status, held_by_peer=before.held_by_peer, roots=before.roots)
+            if before is not None and not status.peer_cluster_version:
+                # The zone's Hello frame has not arrived yet.
+                status = replace(status, peer_cluster_version=before.peer_cluster_version)
             status = with_first_report(status, before, view)
         elif ZONE.get(view, "", zone) is None or not (refusal or (before and before.connected)):
             return None
@@ -301,7 +304,7 @@ class Reporter:
 
 def _urgent(status: LinkStatus) -> tuple[object, ...]:
     """Return the link status fields whose changes are written immediately."""
-    return *urgent(status), status.since, status.peer
+    return *urgent(status), status.since, status.peer, status.peer_cluster_version
 
 
 def _keys(zone: str) -> tuple[ResourceKey, ResourceKey]:

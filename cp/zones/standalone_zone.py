@@ -9,9 +9,7 @@ from cp.runtime.reconciliation.controller import Controller
 from cp.runtime.reconciliation.reconciler import Writes
 from mesh.records import LINK_STATUS, ZONE_HOLDER
 from mesh.resource import UNNAMED_ZONE, ResourceKey
-from mesh.transactions import require_unchanged
 from mesh.view import View
-from raftstore.types import Delete, Key
 
 
 def reconcile(state: object, key: ResourceKey, view: View, now: float) -> Writes | None:
@@ -20,11 +18,7 @@ def reconcile(state: object, key: ResourceKey, view: View, now: float) -> Writes
     link_keys = (LINK_STATUS.key(key.name), ZONE_HOLDER.key(key.name))
     if zone is None or zone.origin != "zone" or any(view.get(*link_key) for link_key in link_keys):
         return None
-    return Writes(
-        (Delete(Key(*key)),),
-        tuple(require_unchanged(view, read_key) for read_key in (key, *link_keys)),
-        "the cluster has become a global control plane",
-    )
+    return Writes.of(view, {key: None}, "the cluster has become a global control plane", inputs=link_keys)
 
 
 def _unnamed_zone(state: object, key: ResourceKey, view: View) -> Iterable[ResourceKey]:

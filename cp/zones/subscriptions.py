@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from kds.kuma.responding import Counters
 from mesh.kinds.zone import (
+    ZONE_INSIGHT,
     KdsServiceStats,
     KdsStream,
     KdsStreams,
@@ -20,13 +21,15 @@ from mesh.kinds.zone import (
     KdsSubscriptionStatus,
     ZoneInsight,
 )
+from mesh.reader import Reader
 
 SUBSCRIPTIONS_KEPT = 10  # Kuma's metrics.zone.subscriptionLimit
 
 
-def holder(insight: ZoneInsight | None) -> KdsSubscription | None:
-    """Return the open subscription that holds the name of the zone."""
-    subscriptions = insight.subscriptions if insight is not None else ()
+def holder(reader: Reader, zone: str) -> KdsSubscription | None:
+    """Return the open subscription that holds the name of a zone."""
+    insight = ZONE_INSIGHT.get(reader, "", zone)
+    subscriptions = insight.spec.subscriptions if insight is not None else ()
     return next((subscription for subscription in reversed(subscriptions) if _is_open(subscription)), None)
 
 

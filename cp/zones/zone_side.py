@@ -89,7 +89,7 @@ class ZoneSide:
         live: LiveView,
         resources: ResourceWriter,
         instance: str,
-        queries: ZoneQueryServer | None = None,
+        queries: ZoneQueryServer,
     ) -> None:
         self._config = config
         self._store = store
@@ -97,7 +97,7 @@ class ZoneSide:
         self._resources = resources
         self._instance = instance
         self._encoder = Encoder()
-        self._inspection = ProxyInspection(live, queries or ZoneQueryServer())
+        self._inspection = ProxyInspection(live, queries)
         self._session: LinkSession | None = None
         self._last_error = ""
         self._token_expires_s, self._token_renews = 0, False
@@ -199,7 +199,6 @@ class ZoneSide:
                 raise
             self._unclosed = False
             log.info("reconnecting to Global, because the previous leader did not close its connection")
-            return
         except Exception as error:
             self._failed(str(error) or type(error).__name__)
             if not session.is_expected(error):

@@ -17,7 +17,7 @@ from typing import Final
 
 from dp.control_plane import PATIENCE_S, enroll
 from dp.credentials.issuer import load_issuer, save_issuer
-from dp.credentials.renewal import Outcome, Renewer, TokenResponse
+from dp.credentials.renewal import Outcome, TokenResponse, request_renewal
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import Options, token_in_file
@@ -45,7 +45,7 @@ class Credential:
     """Obtains, renews and persists one proxy's token.
 
     Args:
-        renew: Requests a renewal; see Renewer.renew.
+        renew: Requests a renewal; see `request_renewal`.
         clock: Returns Unix seconds.
 
     Attributes:
@@ -60,7 +60,7 @@ class Credential:
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._options, self._file, self._clock = options, file, clock
-        self._renew = renew or Renewer(options).renew
+        self._renew = renew or partial(request_renewal, options)
         self._state = self._kept = State()  # in use; in the state file
         self.write_error = ""
         self._has_renewed = False

@@ -42,39 +42,33 @@ class TokenResponse(NamedTuple):
     expires_in_s: float = 0.0
 
 
-class Renewer:
-    """Sends hedged token renewal requests to the control planes."""
+async def request_renewal(options: Options, token: str) -> TokenResponse:
+    """Return the first token that a control plane returns, which may be the same; otherwise the best reason."""
+    addresses = options.current_addresses()
+    urls = random.sample(addresses, len(addresses))
+    responses: list[TokenResponse] = []
+    async with aclosing(hedge((_ask(options, url, token) for url in urls), HEDGE_S)) as results:
+        async for response in results:
+            if response.outcome is Outcome.VALID:
+                return response
+            responses.append(response)
+    return min(responses)
 
-    def __init__(self, options: Options) -> None:
-        self._options = options
 
-    async def renew(self, token: str) -> TokenResponse:
-        """Return the first token that a control plane returns, which may be the same; otherwise the best reason."""
-        addresses = self._options.current_addresses()
-        urls = random.sample(addresses, len(addresses))
-        responses: list[TokenResponse] = []
-        async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:
-            async for response in results:
-                if response.outcome is Outcome.VALID:
-                    return response
-                responses.append(response)
-        return min(responses)
-
-    async def _ask(self, url: str, token: str) -> TokenResponse:
-        parts = urlsplit(url)
-        try:
-            response = await request_async(
-                Address(host=parts.hostname or "", port=parts.port or 0, context=tls_context(self._options)),
-                "POST",
-                "/tokens/renewal?"
-                + urlencode({"type": self._options.proxy_type, "name": self._options.name}),
-                headers={"authorization": token},
-                timeout_s=REQUEST_TIMEOUT_S,
-                limit_bytes=TOKEN_FILE_BYTES_MAX,
-            )
-        except Failed as error:
-            return TokenResponse(Outcome.UNREACHABLE, f"{url}: {error}")
-        return _parse_response(url, response)
+async def _ask(options: Options, url: str, token: str) -> TokenResponse:
+    parts = urlsplit(url)
+    try:
+        response = await request_async(
+            Address(host=parts.hostname or "", port=parts.port or 0, context=tls_context(options)),
+            "POST",
+            "/tokens/renewal?" + urlencode({"type": options.proxy_type, "name": options.name}),
+            headers={"authorization": token},
+            timeout_s=REQUEST_TIMEOUT_S,
+            limit_bytes=TOKEN_FILE_BYTES_MAX,
+        )
+    except Failed as error:
+        return TokenResponse(Outcome.UNREACHABLE, f"{url}: {error}")
+    return _parse_response(url, response)
 
 
 def _parse_response(url: str, response: Response) -> TokenResponse:

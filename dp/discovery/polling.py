@@ -1,13 +1,14 @@
 """Asks the control plane for its replicas at intervals (cp/proxies/server/replica_list.py)."""
 
 import asyncio
-import json
 import logging
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, closing
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import urlencode
+
+import msgspec
 
 from dp.control_plane import REPLICAS_PATH, post_json, tls_context
 from dp.errors import BadInput
@@ -28,7 +29,9 @@ RETRY_S_MAX: Final = 30.0
 KEEPALIVE_PAUSE_S_MAX: Final = 10.0
 
 
-class Listing(NamedTuple):
+class Listing(
+    msgspec.Struct, rename={"refresh_s": "refreshIn", "ca_version": "caVersion", "must_renew": "renew"}
+):
     """The URLs of the replicas, and the seconds after which to ask again. The other fields serve key rotations."""
 
     addresses: tuple[str, ...]
@@ -108,14 +111,9 @@ class ReplicaPoller:
             )
             if response.status != 200:
                 raise Failed(f"status {response.status}")
-            body = json.loads(response.body)
-            return Listing(
-                check_addresses(body["addresses"][:REPLICAS_MAX]),
-                float(body["refreshIn"]),
-                ca=str(body.get("ca", "")),
-                ca_version=int(body.get("caVersion", 0)),
-                must_renew=bool(body.get("renew")),
-            )
-        except (Failed, BadInput, ValueError, KeyError, TypeError) as error:
+            listing = msgspec.json.decode(response.body, type=Listing)
+            listing.addresses = check_addresses(listing.addresses[:REPLICAS_MAX])
+            return listing
+        except (Failed, BadInput, ValueError) as error:
             log.debug("control plane: %s did not list its replicas: %s", address, error)
             return None

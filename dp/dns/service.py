@@ -1,8 +1,6 @@
 """The DNS server of a runner: where it listens, and the names that it keeps for its next start."""
 
-import contextlib
 import logging
-import socket
 import time
 from ipaddress import ip_address
 from pathlib import Path
@@ -16,6 +14,7 @@ from dp.dns.server import DnsServer
 from dp.dns.table import read
 from dp.dns.upstream import Upstream
 from dp.dynamic_config import SOCKET_STEM
+from dp.ports import can_bind
 from dp.redirection_settings import INSTALL
 from dp.transparent_proxy.record import Installed, ports_of
 from dp.transparent_proxy.settings import Settings
@@ -45,7 +44,7 @@ class NameService:
         self._started_s = time.monotonic()
         self._has_received = False
         self._sockets = KeptSockets()
-        self._has_ipv6 = _has_ipv6()
+        self._has_ipv6 = can_bind("::1")
         self._listening: set[tuple[str, int]] = set()
         try:
             self.server.table = read(self._path.read_bytes())
@@ -135,10 +134,3 @@ class NameService:
             log.warning(
                 "DNS: %s: %s; mesh names are not saved for the next start", self._path, error.strerror
             )
-
-
-def _has_ipv6() -> bool:
-    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
-        probe.bind(("::1", 0))
-        return True
-    return False

@@ -102,7 +102,4 @@ class Table:
 
 def read(body: bytes) -> Table:
     """Return the table in the control plane's document. Raises ValueError."""
-    try:
-        return Table(msgspec.json.decode(body, type=Document))
-    except msgspec.MsgspecError as error:
-        raise ValueError(f"cannot read the mesh's DNS names: {error}") from None
+    return Table(msgspec.json.decode(body, type=Document))

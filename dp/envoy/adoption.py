@@ -17,12 +17,13 @@ from pathlib import Path
 from typing import Any
 
 from dp.envoy.bootstrap import Bootstrap
+from dp.envoy.process import STOP_GRACE_S
 from dp.linux import pidfd
+from mesh.tasks.concurrency import race
 from raftmesh_api.transport.join_token import unverified_claims
 from raftmesh_base.private_files import write_private
 
 FILE = "envoy.json"
-STOP_GRACE_S = 1.5
 
 
 @dataclass(frozen=True)
@@ -85,14 +86,10 @@ class Adopted:
     """An Envoy of a former runner, with the interface of dp.envoy.Envoy."""
 
     def __init__(self, pid: int) -> None:
-        self._pid = pid
+        self.pid = pid
         self._descriptor = pidfd.open_process(pid)
         self._exited = asyncio.Event()
         asyncio.get_running_loop().add_reader(self._descriptor, self._ended)
-
-    @property
-    def pid(self) -> int:
-        return self._pid
 
     def _ended(self) -> None:
         asyncio.get_running_loop().remove_reader(self._descriptor)
@@ -110,6 +107,4 @@ class Adopted:
             if self._exited.is_set():
                 return
             pidfd.send_signal(self._descriptor, number)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(STOP_GRACE_S):
-                    await self._exited.wait()
+            await race(self._exited.wait(), timeout_s=STOP_GRACE_S)

@@ -37,11 +37,6 @@ type Deregister = Callable[[float], Awaitable[bool]]
 """Tells the control planes that the proxy stops, within this many seconds. Returns whether they recorded it."""
 
 
-async def no_deregistration(timeout_s: float) -> bool:
-    """Do nothing: an Envoy without a control plane cannot deregister."""
-    return False
-
-
 async def drain(
     admin: Admin, exited: asyncio.Future[int], drain_time_s: float, deregister: Deregister
 ) -> None:

@@ -185,12 +185,17 @@ class Envoy:
 
     async def stop(self) -> None:
         """Send SIGTERM, and SIGKILL after the grace period."""
-        if self._process.returncode is not None:
-            return
-        self._process.terminate()
-        try:
+        await stop_process(self._process)
+
+
+async def stop_process(process: asyncio.subprocess.Process) -> None:
+    """Terminate a child process, and kill it if it has not exited within STOP_GRACE_S."""
+    try:
+        with contextlib.suppress(ProcessLookupError, TimeoutError):
+            process.terminate()
             async with asyncio.timeout(STOP_GRACE_S):
-                await self._process.wait()
-        except TimeoutError:
-            self._process.kill()
-            await self._process.wait()
+                await process.wait()
+    finally:
+        if process.returncode is None:
+            process.kill()
+    await process.wait()

@@ -17,6 +17,7 @@ from typing import IO, Any, Final, NamedTuple
 from dp.envoy import log_file
 from dp.envoy.admin import Admin
 from dp.http.client import Failed
+from dp.workdir import replace_link
 from mesh.proxies.reauthorization import (
     LISTENER,
     LOG_INTERVAL_S,
@@ -64,15 +65,7 @@ class _Progress:
 def prepare_log(directory: Path) -> None:
     """Ensure that the connection log of an Envoy that starts is not written to the disk. Raises OSError."""
     if not (directory / LOG_NAME).is_symlink():
-        _link_log(directory, os.devnull)
-
-
-def _link_log(directory: Path, target: str) -> None:
-    path = directory / LOG_NAME
-    new = path.with_suffix(".new")
-    new.unlink(missing_ok=True)
-    new.symlink_to(target)
-    new.replace(path)
+        replace_link(directory / LOG_NAME, os.devnull)
 
 
 class Reauthorizer:
@@ -118,7 +111,7 @@ class Reauthorizer:
         recording = self._directory / _RECORDING
         write_private(recording, b"", durable=False)
         try:
-            _link_log(self._directory, _RECORDING)
+            replace_link(self._directory / LOG_NAME, _RECORDING)
             with recording.open("r+b") as file:
                 while await self._poll(file):
                     await asyncio.sleep(POLL_S)
@@ -183,7 +176,7 @@ class Reauthorizer:
 
     async def _stop_recording(self) -> None:
         with contextlib.suppress(OSError):
-            _link_log(self._directory, os.devnull)
+            replace_link(self._directory / LOG_NAME, os.devnull)
             (self._directory / _RECORDING).unlink()
         for envoy in self._envoys():
             with contextlib.suppress(Failed):

@@ -19,6 +19,7 @@ from dp.envoy.bootstrap import Bootstrap
 from dp.envoy.process import envoy_version, find_envoy
 from dp.errors import BadInput
 from dp.options import Options
+from dp.ports import can_bind
 
 # ProtectHome and PrivateTmp of the unit hide these from the proxy.
 HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
@@ -86,14 +87,11 @@ def is_loopback(address: str) -> bool:
 
 def check_own_address(address: str) -> None:
     """Raise BadInput if this host lacks an IP address. Envoy selects an inbound by the address of a call."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))
-    except OSError:
+    if not can_bind(address):
         raise BadInput(
             f"--address {address}: is not an address of this host, so no call would reach the service; specify one "
             "that `ip address` lists"
-        ) from None
+        )
 
 
 def check_owned_by_root(program: str) -> None:

@@ -10,8 +10,10 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator, Mapping
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from email.message import Message
+from functools import cache
 from http.client import HTTPConnection, HTTPException, HTTPSConnection, IncompleteRead
 from typing import NamedTuple
 
@@ -42,6 +44,15 @@ class Address:
 def pass_address(host: str) -> str:
     """Return the source address whose connections to a local application are exempt from redirection."""
     return "::6" if ":" in host else "127.0.0.6"
+
+
+@cache
+def unverified_context() -> ssl.SSLContext:
+    """Return the shared TLS context that accepts any certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 class Response(NamedTuple):
@@ -201,13 +212,12 @@ async def request_async(
 
     The thread is a daemon: the runner can end although a control plane does not answer.
     """
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[Response] = loop.create_future()
+    future: Future[Response] = Future()
+    future.set_running_or_notify_cancel()  # the thread goes on if the caller is cancelled
 
     def call() -> None:
-        result: Response | Exception
         try:
-            result = request(
+            response = request(
                 address,
                 method,
                 path,
@@ -218,22 +228,13 @@ async def request_async(
                 kept=kept,
             )
         except Exception as error:  # noqa: BLE001
-            result = error
-        with contextlib.suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(_settle, future, result)
+            future.set_exception(error)
+        else:
+            future.set_result(response)
 
     threading.Thread(target=call, name="request", daemon=True).start()
     try:
         async with asyncio.timeout(timeout_s):
-            return await future
+            return await asyncio.wrap_future(future)
     except TimeoutError as error:
         raise Failed(f"no response within {timeout_s:g} s") from error
-
-
-def _settle(future: asyncio.Future[Response], result: Response | Exception) -> None:
-    if future.done():
-        return
-    if isinstance(result, Exception):
-        future.set_exception(result)
-    else:
-        future.set_result(result)

@@ -23,6 +23,7 @@ from dp.transparent_proxy.rules import declared_ports, excluded_sources
 from dp.transparent_proxy.settings import Settings
 from mesh.instance_status import BYPASSING_MAX, EXCLUDED_PORTS_MAX, BypassingCaller, ConnectionPeer
 from mesh.proxies.types import OWN_CALLS_CHAIN
+from mesh.tasks.concurrency import race
 
 LIST_S: Final = 2.0
 # A connection is busy if so many samples in a row have not found it between two requests.
@@ -226,9 +227,7 @@ class ConnectionMonitor:
             self.listeners_added.clear()
             with contextlib.suppress(Failed, OSError, ValueError):
                 self.container_calls = await _list_container_calls(admin)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CONTAINERS_S):
-                    await self.listeners_added.wait()
+            await race(self.listeners_added.wait(), timeout_s=CONTAINERS_S)
 
 
 async def _list_container_calls(admin: Admin) -> tuple[ConnectionPeer, ...]:

@@ -62,10 +62,7 @@ class _Document(msgspec.Struct):
 
 def parse_published(body: bytes) -> Published:
     """Parse the MeshMetric settings in the control plane's document. Raises ValueError."""
-    try:
-        return msgspec.json.decode(body, type=_Document).observability.metrics
-    except msgspec.MsgspecError as error:
-        raise ValueError(f"the published metrics cannot be read: {error}") from None
+    return msgspec.json.decode(body, type=_Document).observability.metrics
 
 
 @dataclass(slots=True)

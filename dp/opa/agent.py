@@ -19,7 +19,7 @@ import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from dp.envoy.process import STOP_GRACE_S, dying_with_parent
+from dp.envoy.process import dying_with_parent, stop_process
 from dp.http.client import Address, Failed, request_async
 from dp.opa import rego
 from dp.opa.left_agents import record_agent, stop_agents
@@ -94,9 +94,7 @@ class Agent:
             except OSError as error:
                 self._report(str(error))
                 await self._retire(None)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(backoff.failed()):
-                        await self._changed.wait()
+                await race(self._changed.wait(), timeout_s=backoff.failed())
 
     async def _apply(self, text: bytes) -> None:
         """Run OPA with a document's policies, or stop it if the document is empty.
@@ -164,13 +162,13 @@ class Agent:
                 record_agent(self._work_dir, process.pid)
             yield process
         except BaseException:
-            await _stop(process)
+            await stop_process(process)
             raise
 
     async def _retire(self, successor: asyncio.subprocess.Process | None) -> None:
         previous, self._process = self._process, successor
         if previous is not None:
-            await _stop(previous)
+            await stop_process(previous)
         await stop_agents(self._work_dir, except_pid=successor.pid if successor else 0)
 
     async def _watch(self, backoff: Backoff) -> None:
@@ -202,16 +200,3 @@ async def _responds(path: str) -> bool:
     except Failed:
         return False
     return True
-
-
-async def _stop(process: asyncio.subprocess.Process) -> None:
-    """Terminate OPA, and kill it if it has not finished its pending decisions within STOP_GRACE_S."""
-    try:
-        with contextlib.suppress(ProcessLookupError, TimeoutError):
-            process.terminate()
-            async with asyncio.timeout(STOP_GRACE_S):
-                await process.wait()
-    finally:
-        if process.returncode is None:
-            process.kill()
-    await process.wait()

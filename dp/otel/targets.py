@@ -75,10 +75,7 @@ class _Document(msgspec.Struct):
 
 def backends_in(body: bytes) -> list[Backend]:
     """Return the backends of the document. Raises ValueError."""
-    try:
-        return msgspec.json.decode(body, type=_Document).backends or []
-    except msgspec.MsgspecError as error:
-        raise ValueError(f"the collectors cannot be read: {error}") from None
+    return msgspec.json.decode(body, type=_Document).backends or []
 
 
 @dataclass(frozen=True, slots=True)

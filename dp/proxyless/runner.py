@@ -30,7 +30,7 @@ from dp.proxyless.messages import Node
 from dp.proxyless.relay import Relay
 from dp.proxyless.servers import is_still_serving, remember_servers
 from dp.reports import Reports
-from dp.rpc import Stream, serve_grpc
+from dp.rpc import serve_grpc
 from dp.runner import READY_POLL_S, Signals, probed_socket, until_address_changes
 from dp.workdir import locked_dir, work_dir
 from mesh.conditions import Condition
@@ -89,7 +89,8 @@ async def serving(options: Options) -> AsyncIterator[Relay]:
         if options.replicas is not None:
             stack.callback(asyncio.ensure_future(ReplicaPoller(options, credential.renew_soon).run()).cancel)
         node = _node(config["node"], is_serving=await is_still_serving(private))
-        relay = Relay(node, _Connections(config, options).stream, shared)
+        upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
+        relay = Relay(node, upstream.stream, shared)
         relay.on_listeners = partial(remember_servers, private)
         relays.append(relay)
         await stack.enter_async_context(serve_grpc(str(shared / files.SOCKET), relay.methods))
@@ -146,20 +147,6 @@ def _node(of_envoy: Mapping[str, Any], *, is_serving: bool) -> Any:
     metadata = of_envoy["metadata"]
     node.metadata.update({key: metadata[key] for key in metadata if not key.startswith("dataplane.admin.")})
     return node
-
-
-class _Connections:
-    """Opens streams to the control planes, which it verifies with the CA that a pod has now."""
-
-    def __init__(self, config: Mapping[str, Any], options: Options) -> None:
-        self._options, self._planes = options, control_planes_in(config, options.cp_addresses)
-        self._upstream = Upstream(self._planes, options)
-
-    def stream(self, method: str) -> contextlib.AbstractAsyncContextManager[Stream]:
-        if (ca := self._options.current_ca()) and ca.decode() != self._planes.ca:
-            self._planes = self._planes._replace(ca=ca.decode())
-            self._upstream = Upstream(self._planes, self._options)
-        return self._upstream.stream(method)
 
 
 def _respond(relays: list[Relay], asked: Request) -> ServerResponse:

@@ -65,20 +65,22 @@ def direct_xml(rules: dict[Family, str], existing: str = "") -> str:
     for family, text in rules.items():
         entries += _entries(text, family)
     unique = dict.fromkeys(entries)
-    root = ElementTree.Element("direct")
-    for entry in sorted(unique, key=lambda item: item.tag != "chain"):
-        element = ElementTree.SubElement(root, entry.tag, dict(entry.attributes))
-        element.text = entry.text
-    ElementTree.indent(root)
-    return '<?xml version="1.0" encoding="UTF-8"?>\n' + ElementTree.tostring(root, encoding="unicode") + "\n"
+    return _document(sorted(unique, key=lambda entry: entry.tag != "chain"))
 
 
 def without_ours(existing: str) -> str:
     """Return the file without our chains and rules."""
+    return _document(
+        entry
+        for entry in _existing(existing)
+        if "KUMA_MESH_" not in f"{entry.attributes}{entry.text}" and COMMENT not in entry.text
+    )
+
+
+def _document(entries: Iterable[Entry]) -> str:
     root = ElementTree.Element("direct")
-    for entry in _existing(existing):
-        if "KUMA_MESH_" not in f"{entry.attributes}{entry.text}" and COMMENT not in entry.text:
-            ElementTree.SubElement(root, entry.tag, dict(entry.attributes)).text = entry.text
+    for entry in entries:
+        ElementTree.SubElement(root, entry.tag, dict(entry.attributes)).text = entry.text
     ElementTree.indent(root)
     return '<?xml version="1.0" encoding="UTF-8"?>\n' + ElementTree.tostring(root, encoding="unicode") + "\n"
 

@@ -13,6 +13,7 @@ import pwd
 import re
 import socket
 import struct
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -31,7 +32,6 @@ from dp.transparent_proxy.programs import (
     choose_filter,
     find,
     find_filters,
-    install_with_retries,
 )
 from dp.transparent_proxy.record import ports_of
 from dp.transparent_proxy.rules import PASS, PROBE_SOURCE, Host, Protection, Rules, precedes_others
@@ -367,14 +367,14 @@ def _install(settings: Settings, host: Host, family: Family) -> _Applied:
         log.warning("%s: resolv.conf has no name server, so DNS queries are not redirected", family)
     tables = rules.tables()
     try:
-        _try(packet_filter, tables, settings)
+        _install_with_retries(packet_filter, tables, settings)
     except CannotInstall as error:
         rest = [table for table in tables if table.name != "raw"]
         # Without their conntrack zone, some connections from the client's address would hang.
         if rest == tables or settings.redirect.inbound.preserve_client_address:
             raise
         tables = rest
-        _try(packet_filter, tables, settings)
+        _install_with_retries(packet_filter, tables, settings)
         log.warning(
             "%s: DNS queries are not tracked in separate conntrack zones, so under load some may get no response: %s",
             family,
@@ -396,14 +396,17 @@ def _routes_loopback() -> bool:
     return False
 
 
-def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> None:
-    install_with_retries(
-        packet_filter,
-        tables,
-        not settings.comments.disabled,
-        settings.retry.max_retries + 1,
-        parse_s(settings.retry.sleep_between_retries),
-    )
+def _install_with_retries(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> None:
+    """Install, again if another program holds the lock. Raises CannotInstall."""
+    pause_s = parse_s(settings.retry.sleep_between_retries)
+    for left in reversed(range(settings.retry.max_retries + 1)):
+        try:
+            packet_filter.install(tables, comments=not settings.comments.disabled)
+            return
+        except CannotInstall:
+            if not left:
+                raise
+            time.sleep(pause_s)
 
 
 def _add_loopback_address(text: str) -> None:

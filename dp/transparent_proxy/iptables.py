@@ -10,6 +10,33 @@ COMMENT_MAX = 254
 CHAIN = "KUMA_MESH_"
 # Rules that were installed without comments, or by old releases of Kuma, only have the names of the chains.
 _OURS = re.compile(rf"{COMMENT}|\b{CHAIN}")
+# The option for each condition of a Rule, in the order in which they are written.
+_CONDITIONS = {
+    "protocol": "-p {}",
+    "source": "-s {}",
+    "destination": "-d {}",
+    "not_destination": "! -d {}",
+    "arriving_at": "-i {}",
+    "not_arriving_at": "! -i {}",
+    "leaving_by": "-o {}",
+    "sport": "--sport {}",
+    "dport": "--dport {}",
+    "dports": "-m multiport --dports {}",
+    "owner": "-m owner --uid-owner {}",
+    "not_owner": "-m owner ! --uid-owner {}",
+    "is_open": "! --syn",
+    "is_opening": "--syn",
+    "is_accepting": "--tcp-flags SYN,ACK SYN,ACK",
+    "is_reopening": "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED",
+    "not_translated_to": "-m conntrack --ctstate DNAT ! --ctreplsrcport {} --ctdir ORIGINAL",
+    "is_local": "-m addrtype --dst-type LOCAL",
+    "state": "-m conntrack --ctstate {}",
+    "is_remote": "-m addrtype ! --dst-type LOCAL",
+    "ttl": "-m ttl --ttl-eq {}",
+    "hop_limit": "-m hl --hl-eq {}",
+    "mark": "-m mark --mark {}",
+    "connection_mark": "-m connmark --mark {}",
+}
 
 
 def restore_text(tables: Iterable[Table], *, comments: bool = True) -> str:
@@ -32,62 +59,9 @@ def restore_text(tables: Iterable[Table], *, comments: bool = True) -> str:
 
 def conditions(rule: Rule) -> Iterator[str]:
     """Yield the options of iptables for what a rule matches."""
-    if rule.protocol:
-        yield f"-p {rule.protocol}"
-    if rule.source:
-        yield f"-s {rule.source}"
-    if rule.destination:
-        yield f"-d {rule.destination}"
-    if rule.not_destination:
-        yield f"! -d {rule.not_destination}"
-    if rule.arriving_at:
-        yield f"-i {rule.arriving_at}"
-    if rule.not_arriving_at:
-        yield f"! -i {rule.not_arriving_at}"
-    if rule.leaving_by:
-        yield f"-o {rule.leaving_by}"
-    if rule.sport:
-        yield f"--sport {rule.sport}"
-    if rule.dport:
-        yield f"--dport {rule.dport}"
-    if rule.dports:
-        yield f"-m multiport --dports {rule.dports}"
-    if rule.owner:
-        yield f"-m owner --uid-owner {rule.owner}"
-    if rule.not_owner:
-        yield f"-m owner ! --uid-owner {rule.not_owner}"
-    yield from _connection_conditions(rule)
-    if rule.is_local:
-        yield "-m addrtype --dst-type LOCAL"
-    if rule.state:
-        yield f"-m conntrack --ctstate {rule.state}"
-    if rule.is_remote:
-        yield "-m addrtype ! --dst-type LOCAL"
-    yield from _mark_conditions(rule)
-
-
-def _connection_conditions(rule: Rule) -> Iterator[str]:
-    if rule.is_open:
-        yield "! --syn"
-    if rule.is_opening:
-        yield "--syn"
-    if rule.is_accepting:
-        yield "--tcp-flags SYN,ACK SYN,ACK"
-    if rule.is_reopening:
-        yield "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED"
-    if rule.not_translated_to:
-        yield f"-m conntrack --ctstate DNAT ! --ctreplsrcport {rule.not_translated_to} --ctdir ORIGINAL"
-
-
-def _mark_conditions(rule: Rule) -> Iterator[str]:
-    if rule.ttl:
-        yield f"-m ttl --ttl-eq {rule.ttl}"
-    if rule.hop_limit:
-        yield f"-m hl --hl-eq {rule.hop_limit}"
-    if rule.mark:
-        yield f"-m mark --mark {rule.mark}"
-    if rule.connection_mark:
-        yield f"-m connmark --mark {rule.connection_mark}"
+    for field, option in _CONDITIONS.items():
+        if value := getattr(rule, field):
+            yield option.format(value)
 
 
 def _comment(rule: Rule, comments: bool) -> Iterator[str]:

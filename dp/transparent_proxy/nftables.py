@@ -6,6 +6,7 @@ Only the rules for inbound traffic that iptables would append come after them, s
 
 import re
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from dp.transparent_proxy.model import Family, Rule, Table, ports_in
 
@@ -23,6 +24,33 @@ _HOOKS = {
     ("nat", "PREROUTING_LAST"): "type nat hook prerouting priority 100;",
     ("nat", "OUTPUT"): "type nat hook output priority -101;",
     ("nat", "POSTROUTING"): "type nat hook postrouting priority 99;",
+}
+# The expression for each condition of a Rule, in the order in which they are written.
+_CONDITIONS = {
+    "protocol": "meta l4proto {}",
+    "source": "{ip} saddr {}",
+    "destination": "{ip} daddr {}",
+    "not_destination": "{ip} daddr != {}",
+    "arriving_at": 'iifname "{}"',
+    "not_arriving_at": 'iifname != "{}"',
+    "is_local": "fib daddr type local",
+    "leaving_by": 'oifname "{}"',
+    "sport": "{protocol} sport {}",
+    "dport": "{protocol} dport {}",
+    "dports": "{protocol} dport {{ {} }}",
+    "owner": "meta skuid {}",
+    "not_owner": "meta skuid != {}",
+    "is_open": "tcp flags & (fin | syn | rst | ack) != syn",
+    "is_opening": "tcp flags & (fin | syn | rst | ack) == syn",
+    "is_accepting": "tcp flags & (syn | ack) == syn | ack",
+    "is_reopening": "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed",
+    "not_translated_to": "ct status dnat ct direction original ct reply proto-src != {}",
+    "state": "ct state {}",
+    "is_remote": "fib daddr type != local",
+    "ttl": "ip ttl {}",
+    "hop_limit": "ip6 hoplimit {}",
+    "mark": "meta mark {}",
+    "connection_mark": "ct mark {}",
 }
 _TARGETS_WITH_VALUE = {
     "REDIRECT": "redirect to :{}",
@@ -86,62 +114,16 @@ def _rule(rule: Rule, family: Family) -> str:
 
 
 def _conditions(rule: Rule, ip: str) -> Iterator[str]:
-    if rule.protocol:
-        yield f"meta l4proto {rule.protocol}"
-    if rule.source:
-        yield f"{ip} saddr {rule.source}"
-    if rule.destination:
-        yield f"{ip} daddr {rule.destination}"
-    if rule.not_destination:
-        yield f"{ip} daddr != {rule.not_destination}"
-    if rule.arriving_at:
-        yield f'iifname "{rule.arriving_at.replace("+", "*")}"'
-    if rule.not_arriving_at:
-        yield f'iifname != "{rule.not_arriving_at}"'
-    if rule.is_local:
-        yield "fib daddr type local"
-    if rule.leaving_by:
-        yield f'oifname "{rule.leaving_by}"'
-    if rule.sport:
-        yield f"{rule.protocol} sport {rule.sport}"
-    if rule.dport:
-        yield f"{rule.protocol} dport {rule.dport}"
-    if rule.dports:
-        yield f"{rule.protocol} dport {{ {rule.dports.replace(':', '-').replace(',', ', ')} }}"
-    if rule.owner:
-        yield f"meta skuid {rule.owner}"
-    if rule.not_owner:
-        yield f"meta skuid != {rule.not_owner}"
-    yield from _connection_conditions(rule)
-    if rule.state:
-        yield f"ct state {rule.state.lower()}"
-    if rule.is_remote:
-        yield "fib daddr type != local"
-    yield from _mark_conditions(rule)
-
-
-def _connection_conditions(rule: Rule) -> Iterator[str]:
-    if rule.is_open:
-        yield "tcp flags & (fin | syn | rst | ack) != syn"
-    if rule.is_opening:
-        yield "tcp flags & (fin | syn | rst | ack) == syn"
-    if rule.is_accepting:
-        yield "tcp flags & (syn | ack) == syn | ack"
-    if rule.is_reopening:
-        yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
-    if rule.not_translated_to:
-        yield f"ct status dnat ct direction original ct reply proto-src != {rule.not_translated_to}"
-
-
-def _mark_conditions(rule: Rule) -> Iterator[str]:
-    if rule.ttl:
-        yield f"ip ttl {rule.ttl}"
-    if rule.hop_limit:
-        yield f"ip6 hoplimit {rule.hop_limit}"
-    if rule.mark:
-        yield f"meta mark {rule.mark}"
-    if rule.connection_mark:
-        yield f"ct mark {rule.connection_mark}"
+    # A rule has these values in the syntax of iptables.
+    rule = replace(
+        rule,
+        arriving_at=rule.arriving_at.replace("+", "*"),
+        dports=rule.dports.replace(":", "-").replace(",", ", "),
+        state=rule.state.lower(),
+    )
+    for field, expression in _CONDITIONS.items():
+        if value := getattr(rule, field):
+            yield expression.format(value, ip=ip, protocol=rule.protocol)
 
 
 def _statement(target: str, ip: str) -> str:

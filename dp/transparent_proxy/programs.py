@@ -4,7 +4,6 @@ import contextlib
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -251,17 +250,3 @@ def choose_filter(filters: Sequence[Filter]) -> Filter | None:
         if preferred:
             return preferred[0]
     return None
-
-
-def install_with_retries(
-    install: Filter, tables: Sequence[Table], comments: bool, tries: int, pause_s: float
-) -> None:
-    """Install, again if another program holds the lock. Raises CannotInstall."""
-    for left in reversed(range(tries)):
-        try:
-            install.install(tables, comments=comments)
-            return
-        except CannotInstall:
-            if not left:
-                raise
-            time.sleep(pause_s)

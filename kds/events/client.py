@@ -16,16 +16,7 @@ class NotSupported(Exception):
 
 
 class Ended(Exception):
-    """The gRPC call to Global has ended.
-
-    Attributes:
-        code: The name of the gRPC status. It is "OK" if Global is shutting down.
-        detail: The status message.
-    """
-
-    def __init__(self, code: str, detail: str) -> None:
-        super().__init__(f"Global has closed the connection: {code}: {detail}")
-        self.code, self.detail = code, detail
+    """The gRPC call to Global has ended. Its status is "OK" if Global is shutting down."""
 
 
 async def run(channel: grpc.aio.Channel, link: EventLink, metadata: Sequence[tuple[str, str]] = ()) -> None:
@@ -66,4 +57,4 @@ async def _raise_end(call: Any) -> None:
     code = await call.code()
     if code is grpc.StatusCode.UNIMPLEMENTED:
         raise NotSupported("Global does not support raftmesh's native protocol")
-    raise Ended(code.name, await call.details() or "")
+    raise Ended(f"Global has closed the connection: {code.name}: {await call.details() or ''}")

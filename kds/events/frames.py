@@ -7,6 +7,7 @@ message counts against the flow-control window, as those of the sender do.
 Each cluster is the *sender* of its own events, and the *receiver* of its peer's:
 
     both      Hello              is the first frame in each direction
+    both      Upgraded           reports that the cluster version has risen since then
     receiver  Resume             says where to resume, or requests a comparison
     sender    Watermark          precedes events; with it, the receiver can later prove that the sender has lost them
     sender    Commit             carries the events of one log index
@@ -93,6 +94,7 @@ class Hello(Frame, frozen=True):
         kinds: The resource kinds that the cluster can store.
         features: The optional protocol features that it supports.
         rules: The version of its rules for converting the resources that it sends (RULES).
+        cluster_version: Its cluster version (mesh/features.py). The default is that of 0.6.0, which sends none.
     """
 
     protocol: int
@@ -104,6 +106,13 @@ class Hello(Frame, frozen=True):
     kinds: tuple[str, ...] = ()
     features: tuple[str, ...] = ()
     rules: int = 0
+    cluster_version: int = 6
+
+
+class Upgraded(Frame, frozen=True):
+    """A cluster's notice that it has finished an upgrade, which replaces `Hello.cluster_version`."""
+
+    cluster_version: int
 
 
 class Resume(Frame, frozen=True):
@@ -271,6 +280,7 @@ class Confirmed(Frame, frozen=True):
 
 _NAMES: dict[type[Frame], str] = {
     Hello: "hello",
+    Upgraded: "upgraded",
     Resume: "resume",
     Watermark: "watermark",
     Commit: "commit",

@@ -64,7 +64,7 @@ class EventLink:
         is_global: Whether the local cluster is Global.
         notice: On Global, the reason why it accepts no resources from this zone, or "" if it accepts them.
         preconditions: Conditions that are added to every transaction of received changes. If one fails, the link ends.
-        on_hello: Is called with the peer's release when its Hello frame has arrived.
+        on_hello: Is called with the peer's release after its Hello frame, and after each Upgraded frame.
 
     Attributes:
         session: The protocol state. It is None until `run` has created it.
@@ -155,6 +155,7 @@ class EventLink:
             known,
             peer=session.peer.replica,
             peer_version=session.peer.release,
+            peer_cluster_version=session.peer.cluster_version,
             sent_position=sender.last,
             acknowledged_position=sender.acknowledged,
             received_position=receiver.last,
@@ -213,9 +214,9 @@ class EventLink:
         """Pass each incoming message to the session."""
         clock = asyncio.get_running_loop().time
         async for message in messages:
-            was_introduced = session.peer is not None
+            known = session.peer
             session.received(message, clock())
-            if session.peer is not None and not was_introduced:
+            if session.peer is not None and session.peer is not known:
                 self._on_hello(session.peer.release)
             self._wake.set()
 

@@ -12,6 +12,8 @@ All times are in seconds on a monotonic clock.
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from kds import watermarks
 from kds.epochs import current_epoch
 from kds.events import frames, position
@@ -33,7 +35,7 @@ from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
 from kds.rules.receiver import parse_version
-from mesh.features import disabled_kinds
+from mesh.features import cluster_version, disabled_kinds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
@@ -91,8 +93,9 @@ class Session:
         self._live, self._zone, self._is_global = live, zone, is_global
         self._disabled_kinds = disabled_kinds(live.view)
         kinds = tuple(kind for kind in KINDS if kind not in self._disabled_kinds)
+        self._told_version = version = cluster_version(live.view)
         self._hello = Hello(
-            PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, _FEATURES, frames.RULES
+            PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, _FEATURES, frames.RULES, version
         )
         self._epoch = current_epoch(live.view)
         self._told_watermark = ""
@@ -123,8 +126,10 @@ class Session:
         for frame in self._decoder.feed(message):
             if isinstance(frame, Hello):
                 self._introduced(frame)
-            elif self.sender is None or self.receiver is None:
+            elif self.peer is None or self.sender is None or self.receiver is None:
                 raise ProtocolError("the first frame must be hello")
+            elif isinstance(frame, frames.Upgraded):
+                self.peer = replace(self.peer, cluster_version=frame.cluster_version)
             elif isinstance(frame, frames.Holding):
                 self.holding = self._bounded(frame)
             elif isinstance(frame, frames.Watermark):
@@ -273,9 +278,12 @@ class Session:
         return [] if self._told_watermark == told else [frames.Watermark(self._told_watermark)]
 
     def _news(self, receiver: Receiver) -> list[Frame]:
-        """Return the Holding and Confirmed frames that update the peer about held changes and their confirmation."""
+        """Return the frames that update the peer about the cluster version, held changes and their confirmation."""
         news: list[Frame] = []
         view, told = self._live.view, self._told_holding
+        if (version := cluster_version(view)) != self._told_version:
+            self._told_version = version
+            news.append(frames.Upgraded(version))
         if (receiver.is_settled or self.notice) and (told is None or told.held != receiver.held):
             meshes = () if self._is_global else sorted(receiver.hold.meshes())
             roots = {mesh: pem.decode(errors="replace") for mesh in meshes if (pem := self.roots(view, mesh))}

@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 import hashlib
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 from urllib.parse import unquote
@@ -26,7 +26,7 @@ import grpc.aio
 
 from kds.kuma import messages
 from kds.kuma.zone.identity import KEY_HEADER, LOG_HEADER
-from kds.port import CallRefused
+from kds.port import CallRefused, Read, Write
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger(__name__)
@@ -75,8 +75,8 @@ class ZoneCall:
     features: frozenset[str]
     has_token: bool
     headers: Mapping[str, str] = field(repr=False)
-    read: Callable[[], Awaitable[bytes | None]] = field(repr=False)
-    write: Callable[[bytes], Awaitable[None]] = field(repr=False)
+    read: Read = field(repr=False)
+    write: Write = field(repr=False)
     ended: asyncio.Future[CallRefused] = field(repr=False)
 
     @property
@@ -163,8 +163,7 @@ class GlobalServer:
         )
         stream = grpc.stream_stream_rpc_method_handler
         streams = (messages.GLOBAL_TO_ZONE, messages.ZONE_TO_GLOBAL)
-        inspections = (messages.CONFIGS, messages.STATS, messages.CLUSTERS)
-        handlers = {method: stream(self._handler(method)) for method in (*streams, *inspections)}
+        handlers = {method: stream(self._handler(method)) for method in (*streams, *messages.INSPECTIONS)}
         handlers[messages.HEALTH_CHECK] = grpc.stream_unary_rpc_method_handler(self._check_health)
         by_service: dict[str, dict[str, Any]] = {}
         for method, handler in handlers.items():
@@ -189,10 +188,6 @@ class GlobalServer:
         if self._server is not None:
             await self._server.stop(grace)
             self._server = None
-
-    def calls(self, zone: str) -> Iterable[ZoneCall]:
-        """Return the open calls of a zone."""
-        return [call for call in self._calls if call.zone == zone]
 
     def admitted(self, method: str, context: Any) -> ZoneCall:
         """Authenticate a gRPC call, report the result to `on_admission`, and return its ZoneCall.

@@ -11,12 +11,15 @@ from typing import Any, Final, cast
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError, Message
 
+from kds.port import CallRefused
+
 GLOBAL_TO_ZONE: Final = "/kuma.mesh.v1alpha1.KDSSyncService/GlobalToZoneSync"
 ZONE_TO_GLOBAL: Final = "/kuma.mesh.v1alpha1.KDSSyncService/ZoneToGlobalSync"
 CONFIGS: Final = "/kuma.mesh.v1alpha1.GlobalKDSService/StreamXDSConfigs"
 STATS: Final = "/kuma.mesh.v1alpha1.GlobalKDSService/StreamStats"
 CLUSTERS: Final = "/kuma.mesh.v1alpha1.GlobalKDSService/StreamClusters"
 HEALTH_CHECK: Final = "/kuma.mesh.v1alpha1.GlobalKDSService/HealthCheck"
+INSPECTIONS: Final = (CONFIGS, STATS, CLUSTERS)
 
 MESSAGE_BYTES_MAX: Final = 10 << 20
 """Kuma refuses larger messages and ends the stream."""
@@ -64,3 +67,11 @@ def parse(cls: type[Any], data: bytes) -> Any:
         return cls.FromString(data)
     except DecodeError as error:
         raise ValueError(f"not a {cls.DESCRIPTOR.name}: {error}") from None
+
+
+def parse_from_peer(cls: type[Any], data: bytes) -> Any:
+    """Like `parse`, but raise CallRefused, which ends the peer's call."""
+    try:
+        return parse(cls, data)
+    except ValueError as error:
+        raise CallRefused("INVALID_ARGUMENT", str(error)) from None

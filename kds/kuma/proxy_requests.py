@@ -6,11 +6,11 @@ also sends its own queries to raftmesh zones on the statistics stream.
 
 import asyncio
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from kds.kuma import messages
-from kds.port import CallRefused
+from kds.port import Write
 from mesh.resource import ResourceKey
 
 # A zone answers within 10 s, also if the proxy does not respond.
@@ -49,7 +49,7 @@ class CannotInspect(Exception):
 class ProxyRequests:
     """Sends proxy inspection requests to a zone on one stream, and matches the responses by request ID."""
 
-    def __init__(self, method: str, write: Callable[[bytes], Awaitable[None]]) -> None:
+    def __init__(self, method: str, write: Write) -> None:
         self._aspect = BY_METHOD[method]
         self._write = write
         self._waiting: dict[str, asyncio.Future[bytes]] = {}
@@ -95,10 +95,7 @@ class ProxyRequests:
 
     def answered(self, data: bytes) -> None:
         """Complete the pending request that a zone's response belongs to. Raises CallRefused if it is malformed."""
-        try:
-            response = messages.parse(self._aspect.response, data)
-        except ValueError as error:
-            raise CallRefused("INVALID_ARGUMENT", str(error)) from None
+        response = messages.parse_from_peer(self._aspect.response, data)
         waiting = self._waiting.get(response.request_id)
         if waiting is None or waiting.done():
             return

@@ -25,11 +25,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kds.kuma.encoding import Encoded, Encoder, response
-from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, parse
+from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, parse_from_peer
 from kds.kuma.node import receiver_of
 from kds.kuma.steps import Steps
 from kds.link_status import truncate_problem
-from kds.port import CallRefused
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, convert_source
@@ -177,10 +176,7 @@ class RespondingSession:
 
     def _read(self, data: bytes) -> tuple[Any, OutgoingRules]:
         """Parse a request, and return it with the peer's conversion rules, which the first request determines."""
-        try:
-            request = parse(DeltaRequest, data)
-        except ValueError as error:
-            raise CallRefused("INVALID_ARGUMENT", str(error)) from None
+        request = parse_from_peer(DeltaRequest, data)
         if self._rule is None:
             self._rule = self._make_rule(receiver_of(request.node, self._peer))
         return request, self._rule

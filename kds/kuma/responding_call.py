@@ -5,16 +5,13 @@ Changes that arrive while the peer reads slowly are merged, so that the session 
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from kds.kuma.responding import RespondingSession, Send
 from kds.kuma.steps import in_slices
-from kds.port import LiveViews
+from kds.port import LiveViews, Read, Write
 from mesh.tasks.concurrency import race
 from mesh.view import Changes, View
-
-type Read = Callable[[], Awaitable[bytes | None]]
-type Write = Callable[[bytes], Awaitable[None]]
 
 
 async def serve_call(

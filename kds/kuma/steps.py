@@ -12,16 +12,6 @@ type Steps[T] = Generator[None, None, T]
 SLICE_S = 0.005
 
 
-def at_once[T](steps: Steps[T]) -> T:
-    """Run a stepwise computation to its end without pausing, and return its result."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            result: T = end.value
-            return result
-
-
 async def in_slices[T](steps: Steps[T]) -> T:
     """Run a stepwise computation and return its result, yielding to the event loop every SLICE_S seconds."""
     until = perf_counter() + SLICE_S

@@ -17,10 +17,9 @@ from typing import Any
 
 from kds.apply.lists import Message
 from kds.kuma.encoding import UndecodableResource, decode
-from kds.kuma.messages import DeltaRequest, DeltaResponse, parse, serialize
+from kds.kuma.messages import DeltaRequest, DeltaResponse, parse_from_peer, serialize
 from kds.kuma.responding import Send
-from kds.kuma.steps import Steps, at_once
-from kds.port import CallRefused
+from kds.kuma.steps import Steps
 from mesh.records.links import Held, Problem
 from mesh.resource import Resource, ResourceKey
 
@@ -49,7 +48,6 @@ class SubscribingSession:
 
     Attributes:
         received: The number of received resources.
-        refused: The number of rejected resources.
     """
 
     def __init__(self, node: Any, kinds: Iterable[str]) -> None:
@@ -59,7 +57,6 @@ class SubscribingSession:
         self._waiting = set(self._kinds)  # The kinds that await their first response.
         self._open: set[str] = set()  # The nonces of responses that are not ACKed or NACKed yet.
         self.received = 0
-        self.refused = 0
 
     # --- events --------------------------------------------------------------------------
 
@@ -68,16 +65,12 @@ class SubscribingSession:
         kinds, self._unrequested = self._unrequested, []
         return [self._request(kind, node=self._node, resource_names_subscribe=["*"]) for kind in kinds]
 
-    def receive(self, data: bytes) -> list[Send | Received]:
-        """Decode a response into resources to store, or NACK an unrequested kind. Raises CallRefused if malformed."""
-        return at_once(self.receive_in_steps(data))
+    def receive(self, data: bytes) -> Steps[list[Send | Received]]:
+        """Decode a response into resources to store, or NACK an unrequested kind. Raises CallRefused if malformed.
 
-    def receive_in_steps(self, data: bytes) -> Steps[list[Send | Received]]:
-        """Decode a response like `receive`, one resource per step. Call no other method until the last step is done."""
-        try:
-            response = parse(DeltaResponse, data)
-        except ValueError as error:
-            raise CallRefused("INVALID_ARGUMENT", str(error)) from None
+        Each step decodes one resource. Call no other method until the last step is done.
+        """
+        response = parse_from_peer(DeltaResponse, data)
         kind, nonce = response.type_url, response.nonce
         if kind not in self._kinds:
             return [self._acknowledge(kind, nonce, [f"{kind} was not requested"])]
@@ -113,7 +106,6 @@ class SubscribingSession:
         self._open.discard(received.nonce)
         kind = received.message.kind
         problems = [*received.refused, *refused]
-        self.refused += len(problems)
         reasons = [_text(problem) for problem in problems]
         if held is not None:
             reasons.append(

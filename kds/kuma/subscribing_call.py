@@ -1,16 +1,14 @@
 """Runs a SubscribingSession on one gRPC stream, and acknowledges received resources once they are committed."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from kds.apply.writer import CopyWriter
 from kds.kuma.steps import in_slices
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.port import LiveViews
+from kds.port import LiveViews, Read, Write
 from mesh.tasks.concurrency import race
 
-type Read = Callable[[], Awaitable[bytes | None]]
-type Write = Callable[[bytes], Awaitable[None]]
 # The interval at which changes that wait for a Mesh or an operator are retried, if the view has changed.
 RETRY_S = 1.0
 # Kuma lists all kinds within seconds. If a peer omits one, the initial sync ends this long after its last list.
@@ -51,7 +49,7 @@ async def subscribe(
         for request in session.begin():
             await write(request.data)
         while (message := await read()) is not None:
-            for effect in await in_slices(session.receive_in_steps(message)):
+            for effect in await in_slices(session.receive(message)):
                 if isinstance(effect, Received):
                     async with writing:
                         result = await copies.write(effect.message, effect.refused)

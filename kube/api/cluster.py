@@ -18,13 +18,22 @@ log = logging.getLogger(__name__)
 
 PROBE_INTERVAL_S = 5.0
 PROBE_TIMEOUT_S = 10.0
+# `doctor` may ask repeatedly, and a slow list should be complete the next time.
+LINGER_S = 60.0
+
+type OnStop = Callable[[Callable[[], None]], object]
+
+
+def linger(release: Callable[[], None]) -> None:
+    """Release the watch of an API request after LINGER_S."""
+    asyncio.get_running_loop().call_later(LINGER_S, release)
 
 
 @dataclass
 class _Shared:
     objects: Objects[Any]
     reflectors: list[Reflector[Any]]
-    unused: asyncio.Event
+    tasks: list[asyncio.Task[None]]
     users: int = 0
 
 
@@ -48,10 +57,13 @@ class Cluster:
         self._shared: dict[Watch[Any], _Shared] = {}
         self._tasks = BackgroundTasks()
 
-    def watch[T](self, watch: Watch[T]) -> tuple[Objects[T], Callable[[], None]]:
-        """Return a shared watch's object cache, and a function that the caller must call once to release it.
+    def watch[T](self, watch: Watch[T], on_stop: OnStop) -> Objects[T]:
+        """Return a shared watch's object cache.
 
         The watch starts with its first user, and stops when the last one has released it.
+
+        Args:
+            on_stop: Schedules the release, such as a controller's `Context.on_stop`, or `linger`.
         """
         shared = self._shared.get(watch) or self._start(watch)
         shared.users += 1
@@ -60,10 +72,12 @@ class Cluster:
             shared.users -= 1
             if not shared.users:
                 del self._shared[watch]
-                shared.unused.set()
+                for task in shared.tasks:
+                    task.cancel()
                 self._notify()
 
-        return shared.objects, release
+        on_stop(release)
+        return shared.objects
 
     def subscribe(self, listener: Callable[[], object]) -> Callable[[], None]:
         """Call `listener` when the API server's health or a watch's state changes. Returns an unsubscribe function."""
@@ -92,19 +106,9 @@ class Cluster:
         objects = Objects(watch, in_namespaces if watch.kind.namespaced else {ALL_NAMESPACES})
         objects.subscribe_to_state(self._notify)
         reflectors = [Reflector(self.api, objects, scope) for scope in sorted(objects.scopes)]
-        shared = self._shared[watch] = _Shared(objects, reflectors, asyncio.Event())
         name = f"watch of {watch.kind.full_name}"
-
-        async def follow() -> None:
-            tasks = BackgroundTasks()
-            try:
-                for reflector in reflectors:
-                    tasks.keep(name, reflector.run)
-                await shared.unused.wait()
-            finally:
-                await tasks.stop()
-
-        self._tasks.start(name, follow())
+        tasks = [self._tasks.keep(name, reflector.run) for reflector in reflectors]
+        shared = self._shared[watch] = _Shared(objects, reflectors, tasks)
         return shared
 
     def _notify(self) -> None:

@@ -71,12 +71,6 @@ class Fields(msgspec.Struct, frozen=True, rename="camel", gc=False):
     """Base class for partially decoded Kubernetes structs. JSON names are camelCase; undeclared fields are skipped."""
 
 
-class OwnerReference(Fields, frozen=True):
-    kind: str = ""
-    name: str = ""
-    controller: bool = False
-
-
 class Meta(Fields, frozen=True):
     """`metadata` without `resourceVersion`, which changes with every update. Timestamps are RFC 3339, or None."""
 
@@ -88,7 +82,6 @@ class Meta(Fields, frozen=True):
     generation: int = 0
     creation_timestamp: str | None = None
     deletion_timestamp: str | None = None
-    owner_references: tuple[OwnerReference, ...] = ()
 
     @property
     def ref(self) -> Ref:

@@ -196,17 +196,14 @@ class GatewayDeployments:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._cluster = context.services.get(Cluster)
-        self._gateways, release_gateways = self._cluster.watch(GATEWAYS)
-        self._classes, release_classes = self._cluster.watch(CLASSES)
-        self._namespaces, release_namespaces = self._cluster.watch(NAMESPACES)
-        for release in (release_gateways, release_classes, release_namespaces):
-            context.on_stop(release)
+        self._gateways = self._cluster.watch(GATEWAYS, context.on_stop)
+        self._classes = self._cluster.watch(CLASSES, context.on_stop)
+        self._namespaces = self._cluster.watch(NAMESPACES, context.on_stop)
         context.on_stop(self._gateways.subscribe(self._gateway_changed))
         context.on_stop(self._classes.subscribe(lambda ref, old, new: self._enqueue_all()))
         context.on_stop(self._namespaces.subscribe_to_state(self._enqueue_all))
         for watch in (DEPLOYMENTS, GATEWAY_SERVICES):
-            provided, release = self._cluster.watch(watch)
-            context.on_stop(release)
+            provided = self._cluster.watch(watch, context.on_stop)
             context.on_stop(provided.subscribe(self._provided_changed))
 
     def _gateway_changed(self, ref: Ref, old: Gateway | None, new: Gateway | None) -> None:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from cp.runtime.reconciliation.controller import Context as ControllerContext
 from cp.runtime.reconciliation.controller import Controller
 from kube.api.cache import Objects
-from kube.api.cluster import Cluster
+from kube.api.cluster import Cluster, linger
 from kube.api.objects import (
     NAMESPACES,
     SERVICE,
@@ -46,8 +46,6 @@ from raftmesh_api.inspection import NamespaceFinding
 
 CHECK_S: Final = 10.0
 LIST_TIMEOUT_S: Final = 4.0
-# How long a worker goes on watching after `doctor` has asked, so that a slow list is complete the next time.
-LINGER_S: Final = 60.0
 _CHECK: Final = "webhook"
 
 
@@ -190,11 +188,7 @@ async def read_calls(cluster: Cluster, namespace: str) -> tuple[list[Call], list
 
     There is a warning if webhook configurations, APIServices or CRDs could not be listed in time.
     """
-    caches = []
-    for watch in WATCHES:
-        cache, release = cluster.watch(watch)
-        caches.append(cache)
-        asyncio.get_running_loop().call_later(LINGER_S, release)
+    caches = [cluster.watch(watch, linger) for watch in WATCHES]
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LIST_TIMEOUT_S):
             for cache in caches:
@@ -219,16 +213,11 @@ class Reporter:
     def __init__(self, context: ControllerContext) -> None:
         self._context = context
         self._cluster = context.services.get(Cluster)
-        self._registrations = [self._watch(watch) for watch in WATCHES]
-        self._namespaces = self._watch(NAMESPACES)
-        self._services = self._watch(SERVICES)
-        self._meshed = self._watch(PODS)
-        self._unmeshed = self._watch(UNMESHED_PODS)
-
-    def _watch[T](self, watch: Watch[T]) -> Objects[T]:
-        objects, release = self._cluster.watch(watch)
-        self._context.on_stop(release)
-        return objects
+        self._registrations = [self._cluster.watch(watch, context.on_stop) for watch in WATCHES]
+        self._namespaces = self._cluster.watch(NAMESPACES, context.on_stop)
+        self._services = self._cluster.watch(SERVICES, context.on_stop)
+        self._meshed = self._cluster.watch(PODS, context.on_stop)
+        self._unmeshed = self._cluster.watch(UNMESHED_PODS, context.on_stop)
 
     def keys(self, view: View) -> Iterable[Ref]:
         """Return the Services that the API server calls."""

@@ -131,10 +131,9 @@ class Gateways:
     def __init__(self, context: Context) -> None:
         cluster = context.services.get(Cluster)
         self._config, self._api = context.config, cluster.api
-        watched = [cluster.watch(watch) for watch in (INSTANCES, *_OWNED)]
-        self._instances = watched[0][0]
-        for objects, release in watched:
-            context.on_stop(release)
+        watched = [cluster.watch(watch, context.on_stop) for watch in (INSTANCES, *_OWNED)]
+        self._instances = watched[0]
+        for objects in watched:
             context.on_stop(objects.subscribe(lambda ref, old, new: context.enqueue(ref)))
 
     def keys(self, view: View) -> Iterable[Ref]:

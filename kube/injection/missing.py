@@ -18,7 +18,7 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.settings.schema import Config
 from kube.api.cache import Objects
 from kube.api.client import ApiFailure
-from kube.api.cluster import Cluster
+from kube.api.cluster import Cluster, OnStop, linger
 from kube.api.objects import NAMESPACE, NAMESPACES, POD, Event, Meta, Ref
 from kube.injection import quotas, redirection
 from kube.injection.selection import Candidate, Skipped, why_skipped
@@ -30,8 +30,6 @@ from raftmesh_api.inspection import PodSidecar, PodSidecars, RefusingNamespace
 
 LIST_TIMEOUT_S: Final = 8.0
 QUOTAS_TIMEOUT_S: Final = 4.0
-# How long a worker goes on watching after `doctor` has asked, which it may do repeatedly.
-LINGER_S: Final = 60.0
 _NOT_INJECTED: Final = Skipped(
     "NotInjected",
     "it was created before injection was enabled, or while the webhook was not called; recreate it",
@@ -69,16 +67,12 @@ def explain_namespace(namespace: Meta, config: Config) -> RefusingNamespace | No
 
 
 class MissingSidecars:
-    """Watches the pods without a sidecar, and their namespaces, until `close` is called."""
+    """Watches the pods without a sidecar, and their namespaces."""
 
-    def __init__(self, cluster: Cluster, config: Config) -> None:
+    def __init__(self, cluster: Cluster, config: Config, on_stop: OnStop) -> None:
         self._config = config
-        self.pods, self._release_pods = cluster.watch(UNMESHED_PODS)
-        self.namespaces, self._release_namespaces = cluster.watch(NAMESPACES)
-
-    def close(self) -> None:
-        self._release_pods()
-        self._release_namespaces()
+        self.pods = cluster.watch(UNMESHED_PODS, on_stop)
+        self.namespaces = cluster.watch(NAMESPACES, on_stop)
 
     def missing(self, ref: Ref) -> PodSidecar | None:
         """Return why a pod's expected sidecar is missing or cannot start; None if there is nothing to report."""
@@ -109,7 +103,7 @@ class ClusterPods(Pods):
         return explain(msgspec.convert(pod, AnyPod), metadata, self._config, time.time())
 
     async def missing_sidecars(self) -> PodSidecars:
-        sidecars = MissingSidecars(self._cluster, self._config)
+        sidecars = MissingSidecars(self._cluster, self._config, linger)
         try:
             async with asyncio.timeout(LIST_TIMEOUT_S):
                 await sidecars.pods.listed()
@@ -117,8 +111,6 @@ class ClusterPods(Pods):
         except TimeoutError:
             problems = (*sidecars.pods.problems.values(), *sidecars.namespaces.problems.values())
             raise _unavailable(problems[0].message if problems else "the list is not complete yet") from None
-        finally:
-            asyncio.get_running_loop().call_later(LINGER_S, sidecars.close)
         pods = list(filter(None, map(sidecars.missing, sorted(sidecars.pods.refs()))))
         refusing = (
             explain_namespace(namespace.metadata, self._config) for namespace in sidecars.namespaces.values()
@@ -127,8 +119,8 @@ class ClusterPods(Pods):
         return PodSidecars(len(pods), pods, [*filter(None, refusing), *by_quotas])
 
     async def _refusing_by_quotas(self, namespaces: Objects[Any]) -> list[RefusingNamespace]:
-        of_namespaces, release_quotas = self._cluster.watch(quotas.QUOTAS)
-        ranges, release_ranges = self._cluster.watch(quotas.LIMIT_RANGES)
+        of_namespaces = self._cluster.watch(quotas.QUOTAS, linger)
+        ranges = self._cluster.watch(quotas.LIMIT_RANGES, linger)
         try:
             async with asyncio.timeout(QUOTAS_TIMEOUT_S):
                 await of_namespaces.listed()
@@ -136,9 +128,6 @@ class ClusterPods(Pods):
         except TimeoutError:
             # The other findings are still worth showing. A watch that is forbidden is reported by itself.
             return []
-        finally:
-            for release in (release_quotas, release_ranges):
-                asyncio.get_running_loop().call_later(LINGER_S, release)
         settings = self._config.runtime.kubernetes.injector
         refusing = []
         for name in sorted({ref.namespace for ref in of_namespaces.refs()}):
@@ -165,8 +154,7 @@ class Reporter:
 
     def __init__(self, context: Context) -> None:
         self._context, self._cluster = context, context.services.get(Cluster)
-        self._sidecars = MissingSidecars(self._cluster, context.config)
-        context.on_stop(self._sidecars.close)
+        self._sidecars = MissingSidecars(self._cluster, context.config, context.on_stop)
         context.on_stop(self._sidecars.pods.subscribe(lambda ref, old, new: context.enqueue(ref)))
         context.on_stop(
             self._sidecars.namespaces.subscribe(lambda ref, old, new: self._enqueue_namespace(ref.name))

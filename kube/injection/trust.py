@@ -43,16 +43,11 @@ class Publisher:
 
     def __init__(self, context: Context) -> None:
         self._context, self._cluster, self._ca = context, context.services.get(Cluster), ""
-        self._namespaces, release_namespaces = self._cluster.watch(NAMESPACES)
-        self._copies, release_copies = self._cluster.watch(COPIES)
-        for callback in (
-            release_namespaces,
-            release_copies,
-            self._namespaces.subscribe(lambda ref, old, new: context.enqueue(ref.name)),
-            self._copies.subscribe(lambda ref, old, new: context.enqueue(ref.namespace)),
-            self._copies.subscribe_to_state(context.resync),
-        ):
-            context.on_stop(callback)
+        self._namespaces = self._cluster.watch(NAMESPACES, context.on_stop)
+        self._copies = self._cluster.watch(COPIES, context.on_stop)
+        context.on_stop(self._namespaces.subscribe(lambda ref, old, new: context.enqueue(ref.name)))
+        context.on_stop(self._copies.subscribe(lambda ref, old, new: context.enqueue(ref.namespace)))
+        context.on_stop(self._copies.subscribe_to_state(context.resync))
 
     def keys(self, view: View) -> Iterable[str | None]:
         return [None, *(ref.name for ref in self._namespaces.refs())]

@@ -16,7 +16,6 @@ from dp.errors import RunnerError
 from dp.transparent_proxy.agent_socket import Outcome
 from dp.transparent_proxy.installation import install_for_pod
 from dp.transparent_proxy.pod_settings import read_pod_settings
-from kube.node_agent.namespaces import enter
 
 TIMEOUT_S: Final = 60.0
 ERROR_CHARS_MAX: Final = 1_000
@@ -58,7 +57,7 @@ def _reap_group(group: int) -> None:
 
 
 def _install(namespace: int, text: str) -> Outcome:
-    enter(namespace)
+    os.setns(namespace, os.CLONE_NEWNET)
     try:
         return Outcome(install_for_pod(read_pod_settings(text)))
     except RunnerError as error:

@@ -1,7 +1,6 @@
 """Finds the network namespace of a waiting pod, among those that the container runtime has mounted."""
 
 import contextlib
-import ctypes
 import os
 import socket
 from collections.abc import Iterator
@@ -9,11 +8,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dp.errors import RunnerError
+from dp.ports import can_bind
 from dp.transparent_proxy.agent_socket import socket_address
 
-_CLONE_NEWNET: Final = 0x40000000
 _OWN: Final = "/proc/thread-self/ns/net"
-_libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class Sandbox(NamedTuple):
@@ -31,20 +29,13 @@ class Sandbox(NamedTuple):
         self.connection.close()
 
 
-def enter(namespace: int) -> None:
-    """Move this thread into the network namespace of a file descriptor. Raises OSError."""
-    if _libc.setns(namespace, _CLONE_NEWNET):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
 def check_access(directory: Path) -> None:
     """Raise RunnerError unless the node's netns directory exists, and this process may enter network namespaces."""
     if not directory.is_dir():
         raise RunnerError(f"--netns-dir: {directory} is not a directory; mount the node's /var/run/netns")
     try:
         with _opened(_OWN) as own:
-            enter(own)
+            os.setns(own, os.CLONE_NEWNET)
     except OSError as error:
         raise RunnerError(
             f"cannot enter network namespaces: {error.strerror}; run as root, with the capability SYS_ADMIN"
@@ -63,13 +54,13 @@ def find_sandbox(directory: Path, pod_uid: str, pod_address: str, node_address: 
             for path in directory.iterdir():
                 # The namespace may be gone, or not be mounted yet; or its pod does not wait.
                 with contextlib.suppress(OSError), _opened(path) as namespace:
-                    enter(namespace)
+                    os.setns(namespace, os.CLONE_NEWNET)
                     # An administrator may have mounted the node's own namespace here.
-                    if _is_local(pod_address) and not _is_local(node_address):
+                    if can_bind(pod_address) and not can_bind(node_address):
                         connection = _connect(pod_uid)
                         return Sandbox(os.dup(namespace), connection)
         finally:
-            enter(own)
+            os.setns(own, os.CLONE_NEWNET)
     return None
 
 
@@ -80,16 +71,6 @@ def _opened(path: Path | str) -> Iterator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
-
-
-def _is_local(address: str) -> bool:
-    """Return whether an IP address is assigned in this thread's current network namespace."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
-    except OSError:
-        return False
-    return True
 
 
 def _connect(pod_uid: str) -> socket.socket:

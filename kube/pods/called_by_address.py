@@ -19,8 +19,7 @@ class Reporter:
     def __init__(self, context: Context) -> None:
         self._cluster = context.services.get(Cluster)
         self._diagnostician = context.services.get(Diagnostician)
-        self._services, release = self._cluster.watch(SERVICES)
-        context.on_stop(release)
+        self._services = self._cluster.watch(SERVICES, context.on_stop)
 
     async def reconcile(self, key: None, view: View, now: float) -> None:
         """Write an Event for each Service whose pods currently reject plain-text calls to their pod IPs."""

@@ -17,7 +17,6 @@ from kube.api.cluster import Cluster
 from kube.api.objects import ApiKind
 from mesh.records import SERVICE_ACCOUNT_KEYS
 from mesh.records.values import ServiceAccountKeys
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 log = logging.getLogger(__name__)
@@ -81,7 +80,7 @@ class KeyReader:
         if self._keys is None or SERVICE_ACCOUNT_KEYS.get(view) == self._keys:
             return self._due
         record = SERVICE_ACCOUNT_KEYS.resource(self._keys)
-        return Writes((put_of(record),), (require_unchanged(view, record.key),), "keys of service accounts")
+        return Writes.of(view, {record.key: record}, "keys of service accounts")
 
 
 CONTROLLER: Controller[None] = Controller(

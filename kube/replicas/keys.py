@@ -29,7 +29,7 @@ from mesh.kinds.security.secrets import SecretSpec
 from mesh.records import CLUSTER_ID, KEYS_RESTORED
 from mesh.records.record import RECORD_KIND
 from mesh.resource import MESH, ORIGIN, Resource, ResourceKey
-from mesh.transactions import put_of, require_unchanged
+from mesh.transactions import put_of
 from mesh.view import Changes, View
 from raftmesh_base.json_types import Json
 
@@ -178,9 +178,9 @@ def _restoration(keys: Keys, view: View) -> Writes:
     resources = list(_first_batch(absent))
     if len(resources) == len(absent):
         resources.append(KEYS_RESTORED.resource(True, index_range(view)))
-    return Writes(
-        tuple(map(put_of, resources)),
-        tuple(require_unchanged(view, resource.key) for resource in resources),
+    return Writes.of(
+        view,
+        {resource.key: resource for resource in resources},
         "keys were restored from Kubernetes Secrets",
         is_progress=True,
         on_applied=keys.context.enqueue,

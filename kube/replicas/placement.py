@@ -9,7 +9,6 @@ from kube.api.client import ApiFailure
 from kube.api.objects import NODE, POD
 from kube.replicas.pod import Pod
 from mesh.records import REPLICA_MAJORITY
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 CHECK_S = 20.0
@@ -44,7 +43,7 @@ async def reconcile(context: Context, key: None, view: View, now: float) -> Resu
     if place == (REPLICA_MAJORITY.get(view) or ""):
         return None
     record = REPLICA_MAJORITY.resource(place)
-    return Writes((put_of(record),), (require_unchanged(view, record.key),), "replicas have moved")
+    return Writes.of(view, {record.key: record}, "replicas have moved")
 
 
 async def _zone_of(pod: Pod, name: str) -> str:

@@ -126,6 +126,4 @@ class Pod:
             await self.api.patch(SECRET, self.namespace, name, {"metadata": meta, "data": data})
         else:
             meta = {"name": name, "namespace": self.namespace}
-            await self.api.create(
-                SECRET, {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
-            )
+            await self.api.create(SECRET, {"metadata": meta, "data": data})

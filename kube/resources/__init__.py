@@ -1,1 +1,1 @@
-"""Generates the CustomResourceDefinitions of Kuma's kinds, and converts their objects to mesh resources."""
+"""Declares Kuma's custom kinds, and converts their objects to mesh resources."""

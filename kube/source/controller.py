@@ -32,7 +32,6 @@ from kube.source.translation import Lifecycle, Patch, Translator
 from mesh.records import GLOBAL_LINK, KUBERNETES_CONFIRMED, KUBERNETES_COPIED, KUBERNETES_STATUS
 from mesh.records.kubernetes import SourceStatus
 from mesh.resource import Resource, ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import Changes, View
 
 log = logging.getLogger(__name__)
@@ -179,8 +178,7 @@ class KubernetesSync:
             self._started[translator.watch] = translator
             for watch in (translator.watch, *translator.reads):
                 if watch not in self._graph.objects:
-                    self._graph.objects[watch], release = self._cluster.watch(watch)
-                    self._context.on_stop(release)
+                    self._graph.objects[watch] = self._cluster.watch(watch, self._context.on_stop)
                     self._subscribe(watch)
             self._invalidate(Source(translator, ref) for ref in self._graph.objects[translator.watch].refs())
 
@@ -425,7 +423,7 @@ def _may_skip_list(watch: Watch[Any], failure: Failure | None) -> bool:
 
 def _write_record(record: Resource, view: View) -> Writes:
     """Return the write that stores an internal record, on condition that it has not changed since `view` was taken."""
-    return Writes((put_of(record),), (require_unchanged(view, record.key),), "follows Kubernetes")
+    return Writes.of(view, {record.key: record}, "follows Kubernetes")
 
 
 CONTROLLER: Controller[Key] = Controller(

@@ -15,7 +15,7 @@ from kube.api.objects import ApiKind, Ref, Watch
 from kube.source.translation import Condition
 from mesh.analysis.status.statuses import KINDS, Statuses
 from mesh.documents.ownership import is_from_kubernetes
-from mesh.records import SERVICE_DETAILS
+from mesh.records import CLUSTER_VERSION, SERVICE_DETAILS
 from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
@@ -61,6 +61,8 @@ class Effects:
             return any(key.kind in KINDS for key in changes.keys)
         if any(SERVICE_DETAILS.matches(key) for key in changes.keys):
             return True  # a MeshTLS may govern only pods without a sidecar
+        if CLUSTER_VERSION.key() in changes.keys:
+            return True  # finishing an upgrade can change the precedence of policies
         return any(key.kind != RECORD_KIND and not key.kind.endswith("Insight") for key in changes.keys)
 
     def compute(self, view: View, now: float) -> float | Awaitable[None]:

@@ -9,7 +9,6 @@ the leader increments a counter after it has synced new configuration, first in 
 If the ConfigMap has the lower value, etcd was restored.
 """
 
-import enum
 import hashlib
 import logging
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,7 +28,6 @@ from mesh.records import KUBERNETES_CONFIRMED, KUBERNETES_POSITION, KUBERNETES_S
 from mesh.records.kubernetes import SourceStatus
 from mesh.records.links import NAMES_MAX, Held
 from mesh.resource import Resource, ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 log = logging.getLogger(__name__)
@@ -38,13 +36,6 @@ POSITION = "raftmesh-position"
 _BEHIND = "it was restored from a backup, or is another cluster"
 _UNWATCHED = "their CRD is absent, or their namespace is no longer watched"
 _MANY = "too many are missing at once, so they may have been lost"
-
-
-class _RestoreCheck(enum.Enum):
-    """The result of checking whether the Kubernetes cluster's etcd was restored from a backup."""
-
-    NOT_DETECTED = enum.auto()
-    RESTORED = enum.auto()
 
 
 class Losses:
@@ -92,17 +83,15 @@ class Losses:
             # Dead endpoints must not wait for a request to the API server. The caller comes back for the rest.
             return self._allow(workloads, Lifecycle.WORKLOAD)
 
-        restore = _RestoreCheck.NOT_DETECTED
         # Kinds that are already held stay held, so they need no request.
         has_new_kind = any(stored.kind not in self.held for stored in missing)
-        if has_new_kind and await self._counter_lag(api, view) > 0:
-            restore = _RestoreCheck.RESTORED
+        is_restored = has_new_kind and await self._counter_lag(api, view) > 0
         # Objects may have arrived during the request, so check both conditions again.
         if self._graph.outdated:
             return []
         missing = [stored for stored in missing if stored.key in self._copies.missing]
 
-        self._update_held(missing, view, restore)
+        self._update_held(missing, view, is_restored=is_restored)
         approved = [stored.key for stored in missing if stored.kind not in self.held]
         return self._allow(approved, Lifecycle.CONFIGURATION)
 
@@ -143,10 +132,9 @@ class Losses:
         def on_applied() -> None:
             self._counted = created
 
-        write = put_of(KUBERNETES_POSITION.resource(position))
-        precondition = require_unchanged(view, KUBERNETES_POSITION.key())
-        return Writes(
-            (write,), (precondition,), "follows Kubernetes", is_progress=True, on_applied=on_applied
+        record = KUBERNETES_POSITION.resource(position)
+        return Writes.of(
+            view, {record.key: record}, "follows Kubernetes", is_progress=True, on_applied=on_applied
         )
 
     async def _counter_lag(self, api: Api, view: View) -> int:
@@ -217,7 +205,7 @@ class Losses:
         scope = objects.scope_of(source_namespace(stored))
         return scope is not None and scope not in objects.problems
 
-    def _update_held(self, missing: Sequence[Resource], view: View, restore: _RestoreCheck) -> None:
+    def _update_held(self, missing: Sequence[Resource], view: View, *, is_restored: bool) -> None:
         """Decide for which kinds deleting these orphaned resources needs an operator's confirmation, and record why."""
         by_kind: dict[str, list[Resource]] = {}
         for stored in missing:
@@ -226,7 +214,7 @@ class Losses:
         unwatched = {stored.kind for stored in missing if not self._is_watched(stored)}
         rules = FromKubernetes(self._config, view)
         check = MassDeletionCheck(rules, self.held.keys() | unwatched)
-        check.is_behind = restore is _RestoreCheck.RESTORED
+        check.is_behind = is_restored
 
         present = {kind: sum(map(self._is_configuration, rules.owned(kind, view))) for kind in by_kind}
         for kind, gone in by_kind.items():
@@ -248,7 +236,7 @@ class Losses:
                 held[kind] = Held(kind, len(gone), present[kind], names, digest=digest)
 
         if held.keys() - self.held.keys():
-            if restore is _RestoreCheck.RESTORED:
+            if is_restored:
                 self.because = _BEHIND
             else:
                 self.because = _UNWATCHED if unwatched else _MANY

@@ -27,9 +27,7 @@ class Request:
     """An admission request from the API server.
 
     Attributes:
-        group: "" for the core group.
         namespace: "" for kinds of the cluster.
-        name: "" for an object with `generateName`, until the mutating webhooks are done.
         object: As it will be stored; empty for a deletion.
         old_object: As it is stored; empty for a creation.
         is_verified: The client has presented a certificate of `admissionServer.clientCaFile`. Otherwise, anybody who
@@ -37,14 +35,11 @@ class Request:
     """
 
     operation: Literal["CREATE", "UPDATE", "DELETE", "CONNECT"] = "CREATE"
-    group: str = ""
     kind: str = ""
     namespace: str = ""
-    name: str = ""
     object: Json = field(default_factory=dict)
     old_object: Json = field(default_factory=dict)
     user: str = ""
-    dry_run: bool = False
     is_verified: bool = False
 
 
@@ -68,7 +63,6 @@ type Handler = Callable[[Request], Awaitable[Response]]
 
 class _Kind(Fields, frozen=True):
     kind: str
-    group: str = ""
 
 
 class _User(Fields, frozen=True):
@@ -95,11 +89,9 @@ class _Request(Fields, frozen=True):
     kind: _Kind
     operation: Literal["CREATE", "UPDATE", "DELETE", "CONNECT"]
     namespace: str = ""
-    name: str = ""
     user_info: _User = _User()
     object: dict[str, Any] | None = None
     old_object: dict[str, Any] | None = None
-    dry_run: bool | None = None
 
 
 class _Review(Fields, frozen=True):
@@ -129,14 +121,11 @@ def decode_review(review: object, *, is_verified: bool) -> tuple[str, Request]:
         msgspec.convert((obj or {}).get("metadata"), _Metadata)
     return sent.uid, Request(
         operation=sent.operation,
-        group=sent.kind.group,
         kind=sent.kind.kind,
         namespace=sent.namespace,
-        name=sent.name,
         object=sent.object or {},
         old_object=sent.old_object or {},
         user=sent.user_info.username,
-        dry_run=bool(sent.dry_run),
         is_verified=is_verified,
     )
 

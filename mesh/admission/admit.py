@@ -23,7 +23,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.mesh import MESH, Mesh
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.dataplane_networking import Networking, omitted_selectors
+from mesh.kinds.proxies.dataplane_networking import omitted_selectors
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -178,20 +178,13 @@ def with_zone(resource: Resource, zone: str) -> Resource:
 
     The `zone` of a zone proxy stays empty, as in Kuma: there, it names the zone of a copy from elsewhere.
     """
-    if not zone:
+    networking = resource.spec.networking if DATAPLANE.owns(resource) else None
+    if not zone or networking is None:
         return resource
-    if DATAPLANE.owns(resource) and resource.spec.networking is not None:
-        networking = _networking_with_zone(resource.spec.networking, zone)
-        return replace(resource, spec=msgspec.structs.replace(resource.spec, networking=networking))
-    return resource
-
-
-def _networking_with_zone(networking: Networking, zone: str) -> Any:
-    inbound = tuple(_tagged(inbound, zone) for inbound in networking.inbound)
-    gateway = networking.gateway
-    if gateway is not None:
-        gateway = _tagged(gateway, zone)
-    return msgspec.structs.replace(networking, inbound=inbound, gateway=gateway)
+    inbounds = tuple(_tagged(inbound, zone) for inbound in networking.inbound)
+    gateway = networking.gateway and _tagged(networking.gateway, zone)
+    networking = msgspec.structs.replace(networking, inbound=inbounds, gateway=gateway)
+    return replace(resource, spec=msgspec.structs.replace(resource.spec, networking=networking))
 
 
 def _tagged(tagged: Any, zone: str) -> Any:

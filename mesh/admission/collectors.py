@@ -6,10 +6,8 @@ upload, and send that to the collector in turn.
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
-import msgspec
-
+from mesh.documents.json_form import plain, texts_in
 from mesh.errors import FieldError
 from mesh.reader import Reader
 from mesh.registry import policies_with
@@ -45,19 +43,7 @@ def collector_addresses(resource: Resource) -> dict[str, str]:
     """Return the address or URL of each collector by its field path, for a resource of `COLLECTOR_KINDS`."""
     return {
         path: text
-        for path, text in _strings(msgspec.to_builtins(resource.spec), "spec")
+        for path, text in texts_in(plain(resource.spec), "spec")
         if _SECTIONS[resource.kind] in path and path.endswith(_ADDRESS_FIELDS)
+        if ".body" not in path  # the body of a log record is free-form
     }
-
-
-def _strings(value: Any, path: str) -> Iterator[tuple[str, str]]:
-    if isinstance(value, str):
-        yield path, value
-    elif isinstance(value, dict):
-        for name, inner in value.items():
-            # The body of a log record is free-form.
-            if name != "body":
-                yield from _strings(inner, f"{path}.{name}")
-    elif isinstance(value, list | tuple):
-        for index, inner in enumerate(value):
-            yield from _strings(inner, f"{path}[{index}]")

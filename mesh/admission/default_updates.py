@@ -6,7 +6,6 @@ An upgrade never does this by itself, because it changes what requests experienc
 """
 
 import contextlib
-import copy
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -152,7 +151,7 @@ def updated_defaults(mesh: Resource[Mesh], policies: Sequence[Resource]) -> list
 
 
 def _updated(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource]) -> Resource:
-    spec = copy.deepcopy(plain(policy.spec))
+    spec = plain(policy.spec)
     for scope, entry in _default_entries(policy.kind, spec):
         outranked = list(_outranked(mesh, policy, scope, policies))
         entry["default"] = _merged(_OLD[scope], entry["default"], _NEW[scope], outranked)
@@ -161,7 +160,7 @@ def _updated(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource
 
 def without_retired(policy: Resource) -> Resource:
     """Return a default policy with the current values in place of those that were once our defaults."""
-    spec = copy.deepcopy(plain(policy.spec))
+    spec = plain(policy.spec)
     for scope, entry in _default_entries(policy.kind, spec):
         _replace_retired(entry["default"], _RETIRED.get(scope, {}), _NEW[scope])
     return replace(policy, spec=msgspec.convert(spec, type(policy.spec)))
@@ -182,7 +181,7 @@ def _replace_retired(stored: Json, retired: Json, new: Json) -> None:
 
 def _created(mesh: Resource[Mesh], policy: Resource, policies: Sequence[Resource]) -> Resource | None:
     """Return a default policy without the fields that users have set elsewhere; None if no field is left."""
-    spec = copy.deepcopy(plain(policy.spec))
+    spec = plain(policy.spec)
     for scope, entry in _default_entries(policy.kind, spec):
         entry["default"] = _merged({}, {}, _NEW[scope], list(_outranked(mesh, policy, scope, policies)))
     for field in spec.keys() & _LISTS:

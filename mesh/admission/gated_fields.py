@@ -13,12 +13,13 @@ from mesh.resource import Resource
 
 def feature_errors(resource: Resource, reader: Reader) -> Iterator[FieldError]:
     """Yield an error for each part of a resource whose feature is not enabled in this cluster."""
-    for path, feature in _gated(resource.spec):
+    for path, feature in gated_fields(resource.spec):
         if refusal := feature.refusal(reader):
             yield FieldError(path, refusal)
 
 
-def _gated(spec: object) -> Iterator[tuple[str, Feature]]:
+def gated_fields(spec: object) -> Iterator[tuple[str, Feature]]:
+    """Yield the path of each field of a spec that needs a feature, and that feature."""
     if isinstance(spec, MeshHTTPRoute):
         yield from ((path, Feature.BACKEND_FILTERS) for path in backend_filter_paths(spec))
     elif isinstance(spec, Dataplane) and spec.networking is not None:

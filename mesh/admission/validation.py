@@ -16,6 +16,7 @@ from mesh.admission import collectors
 from mesh.admission.mistakes import find_mistakes
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
+from mesh.kinds.checks import NOT_A_NAME
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security import secrets
@@ -24,10 +25,6 @@ from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
-_NOT_A_NAME = (
-    "invalid characters. A lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, "
-    "'-' or '.', and must start and end with an alphanumeric character"
-)
 _OLD_NAME = re.compile(r"[0-9a-z\-_.]*")
 NAMED_AS_LABELS = frozenset({"Mesh", "Zone", "MeshService", "MeshExternalService", "MeshMultiZoneService"})
 
@@ -55,7 +52,7 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
 
 def stored_errors(resource: Resource) -> list[FieldError]:
     """Return the errors of a resource that an earlier release has stored, or that was copied without validation."""
-    return [error for error in validate(resource) if error.reason != _NOT_A_NAME]
+    return [error for error in validate(resource) if error.reason != NOT_A_NAME]
 
 
 def outbound_namespace_errors(document: Mapping[str, Any], resource: Resource) -> Iterator[FieldError]:
@@ -88,7 +85,7 @@ def _meta(resource: Resource, reader: Reader) -> Iterator[FieldError]:
     elif len(resource.name) > NAME_CHARS_MAX:
         yield FieldError("name", f"value length must less or equal {NAME_CHARS_MAX}")
     elif not is_1123_subdomain(resource.name) and not _has_stored_legacy_name(resource, reader):
-        yield FieldError("name", _NOT_A_NAME)
+        yield FieldError("name", NOT_A_NAME)
     if kind.scope == "mesh" and not resource.mesh:
         yield FieldError("mesh", "cannot be empty")
 

@@ -12,11 +12,11 @@ import base64
 import contextlib
 import re
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
-from mesh.documents.json_form import plain
+from mesh.documents.json_form import plain, texts_in
 from mesh.formats.pem import Chain, chains_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
@@ -116,21 +116,17 @@ def _fields_of(resource: Resource) -> list[Found]:
     fields = [Found(path, name) for path, name in secret_references(resource)]
     # Most policies are ruled out without a walk.
     if _SIGN.search(msgspec.json.encode(resource.spec).decode()):
-        fields += _inline(plain(resource.spec), "spec" if KINDS[resource.kind].wrapped else "")
+        fields += _inline(resource)
     return fields
 
 
-def _inline(value: Any, path: str) -> Iterator[Found]:
-    if isinstance(value, dict):
-        for name, item in value.items():
-            yield from _inline(item, f"{path}.{name}" if path else name)
-    elif isinstance(value, list | tuple):
-        for index, item in enumerate(value):
-            yield from _inline(item, f"{path}[{index}]")
-    elif isinstance(value, str) and _SIGN.search(value):
+def _inline(resource: Resource) -> Iterator[Found]:
+    for path, text in texts_in(plain(resource.spec), "spec" if KINDS[resource.kind].wrapped else ""):
+        if not _SIGN.search(text):
+            continue
         # In embedded JSON, line breaks are escaped.
-        chains = chains_in(value.replace("\\n", "\n").encode())
+        chains = chains_in(text.replace("\\n", "\n").encode())
         with contextlib.suppress(ValueError):
-            chains = chains or chains_in(base64.b64decode(value))
+            chains = chains or chains_in(base64.b64decode(text))
         if chains:
             yield Found(path, chains=chains)

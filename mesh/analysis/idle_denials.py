@@ -13,7 +13,7 @@ from mesh.analysis.grants import TargetPermissions
 from mesh.analysis.status.binding import ALLOWING, client_matches, covers
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, is_cross_mesh
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
@@ -32,7 +32,7 @@ from mesh.proxies.coverage import (
     permissive_policies,
 )
 from mesh.proxies.external_access import may_connect
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.resource import (
     DISPLAY_NAME,
     EFFECT,
@@ -150,20 +150,13 @@ def _gateways(context: AnalysisContext, mesh: str) -> list[_Gateway]:
     view = context.view
     gateways = []
     for gateway in MESH_GATEWAY.list(view, mesh):
-        listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
-        is_cross_mesh = any(listener.cross_mesh for listener in listeners)
         for selector in gateway.spec.selectors:
             proxy = gateway_proxy(Meta("Dataplane", mesh, "", {}), item_of(gateway), "", selector.match or {})
-            gateways.append(_Gateway(gateway.display_name, proxy, is_cross_mesh))
-    for dataplane in _labelled(view, mesh, PROXY_TYPE, "gateway"):
+            gateways.append(_Gateway(gateway.display_name, proxy, is_cross_mesh(gateway)))
+    for dataplane in indexed(view, "by_label", "Dataplane", mesh, PROXY_TYPE, "gateway"):
         if dataplane.spec.is_builtin_gateway:
             gateways.append(_Gateway(dataplane.display_name, proxy_in(view, dataplane)))
     return gateways
-
-
-def _labelled(view: Reader, mesh: str, label: str, value: str) -> list[Resource]:
-    keys = sorted(view.lookup("by_label", "Dataplane", mesh, label, value))
-    return [dataplane for key in keys if (dataplane := view.get(*key)) is not None]
 
 
 # --- permissive ports ------------------------------------------------------------------------------
@@ -243,7 +236,7 @@ def _at_external_services(denial: Resource, context: AnalysisContext) -> Iterato
         if target["kind"] == "Dataplane"
         else (target.get("tags") or {}).get(SERVICE_TAG) or target.get("name")
     )
-    egresses = _labelled(view, denial.mesh, ZONE_EGRESS_LISTENER, "enabled")
+    egresses = indexed(view, "by_label", "Dataplane", denial.mesh, ZONE_EGRESS_LISTENER, "enabled")
     # A policy for all proxies of a namespace selects no egress of the platform.
     is_at_egress = (_is_for_all(item) and item.meta.role is Role.SYSTEM) or any(
         consider(view, item, proxy_in(view, egress)).selected for egress in egresses

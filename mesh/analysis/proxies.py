@@ -22,7 +22,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
 from mesh.proxies.readiness import ClosedPorts, check_results, closed_ports_in, held_roles_in, unready_inbound
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from raftmesh_api.topology import CheckState, ProxyState, UnreadyPort
 
 _NONE = ("", "0")
@@ -34,6 +34,11 @@ class ProxySummary(ProxyState, frozen=True, kw_only=True):
     rejections: tuple[RejectedResource, ...]
     conditions: tuple[HostCondition, ...] = ()
     duplicate: DuplicateProxy | None = None
+
+    @property
+    def key(self) -> ResourceKey:
+        """The key of the proxy's resource."""
+        return ResourceKey(self.type, self.mesh, self.name)
 
     @property
     def unknown_name(self) -> str:

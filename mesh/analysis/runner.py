@@ -12,6 +12,7 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Analyzer, Category, Needs, select
 from mesh.analysis.status.population import shape_of
+from mesh.features import cluster_version
 from mesh.kinds.base import required
 from mesh.limits import STATUS_WORK_MAX, STATUSES_WORK_MAX
 from mesh.proxies.coverage import unmeshed_groups
@@ -74,12 +75,8 @@ def _diagnose(analyzer: Analyzer, resource: Resource, context: AnalysisContext) 
 def _reported(analyzer: Analyzer, resource: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Run an analyzer on a resource, and omit the problems that it rates "info". Only policy statuses show those."""
     for diagnostic in _diagnose(analyzer, resource, context):
-        if not _is_expected(analyzer, diagnostic):
+        if analyzer.category is not Category.PROBLEM or diagnostic.severity != "info":
             yield diagnostic
-
-
-def _is_expected(analyzer: Analyzer, diagnostic: Diagnostic) -> bool:
-    return analyzer.category is Category.PROBLEM and diagnostic.severity == "info"
 
 
 # --- writes --------------------------------------------------------------------------------------
@@ -94,9 +91,7 @@ def resource_warnings(resource: Resource, context: AnalysisContext, *needs: Need
     warnings = []
     for analyzer in select(*needs, kind=resource.kind):
         if resource.kind in analyzer.inputs:
-            for diagnostic in _diagnose(analyzer, resource, context):
-                if not _is_expected(analyzer, diagnostic):
-                    warnings.append(analyzer.wording(resource, diagnostic))
+            warnings += _worded(analyzer, resource, context)
     return warnings
 
 
@@ -225,9 +220,7 @@ class ViewAnalysis:
                 if kind == "Dataplane":
                     continue
                 for resource in context.view.list(kind):
-                    for diagnostic in _diagnose(analyzer, resource, context):
-                        if not _is_expected(analyzer, diagnostic):
-                            diagnostics.append(diagnostic)
+                    diagnostics += _reported(analyzer, resource, context)
         # All instances of a service may lead to the same diagnostic.
         return list(dict.fromkeys(diagnostics))
 
@@ -307,4 +300,6 @@ def _matching_inputs(view: Reader, mesh: Resource) -> tuple[Any, ...]:
         resolved_hosts(view, mesh.name),
         UNREACHABLE_ZONES.get(view, mesh.name),
     )
-    return mesh, documents, services, secrets, gateways, remote_services, unmeshed, ingresses
+    # Finishing an upgrade can change the precedence of policies.
+    version = cluster_version(view)
+    return mesh, documents, services, secrets, gateways, remote_services, unmeshed, ingresses, version

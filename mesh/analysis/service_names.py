@@ -1,28 +1,14 @@
 """Finds the service that a user means by a name, such as that of a Deployment. Pure."""
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol
 
 from mesh.kinds.proxies.pods import OWNER, readable_name
 from mesh.resource import K8S_NAMESPACE
-from raftmesh_api.topology import ServiceSummary
-
-
-class Proxy(Protocol):
-    """The fields that the summaries of a proxy have in the control plane and in its API."""
-
-    @property
-    def mesh(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def caller(self) -> str: ...
-    @property
-    def tags(self) -> tuple[str, ...]: ...
+from raftmesh_api.topology import ProxyState, ServiceSummary
 
 
 def find_service(
-    name: str, services: Sequence[ServiceSummary], proxies: Iterable[Proxy]
+    name: str, services: Sequence[ServiceSummary], proxies: Iterable[ProxyState]
 ) -> tuple[str, set[str]]:
     """Return the name under which a service is listed. An unknown or ambiguous name is returned unchanged.
 
@@ -51,7 +37,7 @@ def find_service(
     return (containing[0].name, {proxy.name for proxy in owned}) if containing else (name, set())
 
 
-def is_owned_by(proxy: Proxy, name: str) -> bool:
+def is_owned_by(proxy: ProxyState, name: str) -> bool:
     """Return whether a proxy is a pod of the Deployment, or other controller, called NAME or NAME.NAMESPACE."""
     owner, _, namespace = name.rpartition(".")
     is_qualified = f"{OWNER}={owner}" in proxy.tags and f"{K8S_NAMESPACE}={namespace}" in proxy.tags

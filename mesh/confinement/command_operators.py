@@ -6,7 +6,6 @@ variables, files or secrets of the proxy's host.
 
 import re
 from collections.abc import Iterator
-from typing import Any
 
 _OF_REQUESTS = """
     REQ RESP TRAILER REQUEST_HEADER RESPONSE_HEADER RESPONSE_TRAILER PATH QUERY_PARAM
@@ -61,20 +60,6 @@ def restricted_in_format(text: str) -> Iterator[str]:
             yield "%"
         elif token["name"] and token["name"] not in ALLOWED:
             yield f"%{token['name']}%"
-
-
-def texts_in(value: Any, path: str = "", *, with_keys: bool = False) -> Iterator[tuple[str, str]]:
-    """Yield each string in a JSON value with its path, optionally including the keys of objects."""
-    if isinstance(value, str):
-        yield path, value
-    elif isinstance(value, list):
-        for position, item in enumerate(value):
-            yield from texts_in(item, f"{path}[{position}]", with_keys=with_keys)
-    elif isinstance(value, dict):
-        for field, item in value.items():
-            if with_keys:
-                yield path, field
-            yield from texts_in(item, f"{path}.{field}" if path else field, with_keys=with_keys)
 
 
 def restricted_in_text(text: str) -> Iterator[str]:

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from mesh.confinement import effects
-from mesh.confinement.command_operators import restricted_in_format, texts_in
+from mesh.confinement.command_operators import restricted_in_format
 from mesh.confinement.effects import Effect
+from mesh.documents.json_form import texts_in
 from mesh.formats.durations import parse_ns
 from mesh.kinds.proxies.addresses import is_local
 

@@ -8,9 +8,10 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from mesh.confinement.command_operators import ALLOWED, PLACEHOLDERS, texts_in
+from mesh.confinement.command_operators import ALLOWED, PLACEHOLDERS
 from mesh.confinement.conditions import FORMAT
 from mesh.confinement.uses import values_with
+from mesh.documents.json_form import texts_in
 from mesh.errors import FieldError
 from mesh.kinds.policy_checks import header_text
 

@@ -9,11 +9,12 @@ import msgspec
 from msgspec import inspect
 
 from mesh.confinement import conditions, effects
-from mesh.confinement.command_operators import restricted_in_text, texts_in
+from mesh.confinement.command_operators import restricted_in_text
 from mesh.confinement.conditions import Condition, Context
 from mesh.confinement.declarations import FIELD_EFFECTS, SPEC_CONDITIONS, Declaration, effect_of_kind
 from mesh.confinement.effects import Effect, Owner
 from mesh.confinement.plain_fields import PLAIN_FIELDS
+from mesh.documents.json_form import texts_in
 from mesh.registry import KINDS
 from raftmesh_base.json_types import JsonMapping
 

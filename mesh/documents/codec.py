@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from mesh import naming
-from mesh.documents.json_form import plain, rfc3339
+from mesh.documents.json_form import rfc3339
 from mesh.documents.kubernetes import DEFAULT_MESH, SECRET_TYPES, from_kubernetes, to_kubernetes
 from mesh.documents.sharing import shared_labels, shared_spec
 from mesh.errors import FieldError, Invalid, Undecodable
@@ -246,33 +246,12 @@ def _differs(field: str) -> FieldError:
 
 def to_document(resource: Resource) -> dict[str, Any]:
     """Return the JSON object of the API: type, mesh, name, times, labels, kri, then the spec."""
-    kind = KINDS[resource.kind]
-    document: dict[str, Any] = {"type": resource.kind}
-    if kind.scope == "mesh":
-        document["mesh"] = resource.mesh
-    document["name"] = resource.name
-    document["creationTime"] = rfc3339(resource.created_ms)
-    document["modificationTime"] = rfc3339(resource.modified_ms)
-    if resource.labels:
-        document["labels"] = {key: resource.labels[key] for key in sorted(resource.labels)}
-    if kind.short:
-        document["kri"] = naming.kri_of(resource)
-    if kind.is_destination:
-        snis = naming.snis(resource)
-        if snis:
-            document["snis"] = snis
-    spec = plain(resource.spec)
-    if not kind.wrapped:
-        document.update(spec)
-        return document
-    document["spec"] = spec
-    if kind.status_type is not None:
-        document["status"] = plain(resource.status or kind.status_type())
+    document: dict[str, Any] = _decode(to_json(resource))
     return document
 
 
 class _Document(msgspec.Struct, gc=False, omit_defaults=True, rename="camel"):
-    """The result of `to_document` as one struct, so that one call encodes it."""
+    """A document of the API as one struct, so that one call encodes it."""
 
     type: str
     mesh: str | msgspec.UnsetType
@@ -287,7 +266,7 @@ class _Document(msgspec.Struct, gc=False, omit_defaults=True, rename="camel"):
 
 
 def to_json(resource: Resource) -> bytes:
-    """Return the JSON text of `to_document`, in a fifth of the time, as lists may have thousands of them."""
+    """Return the JSON text of a resource's document. It builds no dicts, as lists may have thousands of them."""
     kind = KINDS[resource.kind]
     labels = resource.labels
     document = _Document(

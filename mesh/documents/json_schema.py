@@ -10,7 +10,7 @@ import textwrap
 from functools import lru_cache
 from typing import Any
 
-from msgspec import NODEFAULT, Struct
+from msgspec import Struct
 from msgspec import inspect as mi
 
 from mesh.kinds.base import Kind, Model
@@ -122,10 +122,7 @@ def _property(field: mi.Field, meaning: str | None) -> Schema:
 
 def schema_default(field: mi.Field) -> Any:
     """Return the default value of an absent field, or None."""
-    constant = getattr(field.default_factory, "value", None)
-    if field.default_factory is not NODEFAULT and constant is not None:
-        return constant
-    return None
+    return getattr(field.default_factory, "value", None)
 
 
 def meanings(struct: mi.StructType) -> dict[str, str]:

@@ -13,7 +13,7 @@ from mesh.formats.go_template_functions import FUNCTIONS, TemplateError, check_l
 from mesh.formats.go_template_tokens import Token, tokens_at
 from mesh.limits import TEMPLATE_CHARS_MAX
 
-__all__ = ["Template", "TemplateError", "parse"]
+__all__ = ["AnyLabels", "Template", "TemplateError", "parse"]
 
 _DEPTH_MAX = 30
 _UNSUPPORTED = frozenset({"range", "define", "block", "template", "break", "continue", "call"})
@@ -44,6 +44,16 @@ class Template:
         Raises TemplateError for an unknown field, an absent label, or a wrong argument of a function.
         """
         return _joined(self.parts, _Scope(fields, labels))
+
+
+class AnyLabels(dict[str, str]):
+    """A stand-in for a resource's labels that contains every key, so that any template can be test-rendered."""
+
+    def __contains__(self, key: object) -> bool:
+        return True
+
+    def __missing__(self, key: str) -> str:
+        return "label"
 
 
 @lru_cache(maxsize=1024)

@@ -34,7 +34,7 @@ def may_vary(raw: bytes) -> bool:
 
 def normalize(declared: Any, value: Any) -> Any:
     """Rewrite the Protobuf JSON variants in a value to the declared type's canonical form. Unknown fields are kept."""
-    return _plain(_info(declared), value)
+    return _plain(structural.type_info(declared), value)
 
 
 def read[T](declared: type[T], value: Any) -> T:
@@ -43,11 +43,6 @@ def read[T](declared: type[T], value: Any) -> T:
     if errors := structural.validation_errors(declared, plain, ""):
         raise Invalid(errors)
     return msgspec.convert(plain, declared)
-
-
-@lru_cache(maxsize=256)
-def _info(declared: Any) -> mi.Type:
-    return mi.type_info(declared)
 
 
 def _plain(info: mi.Type, value: Any) -> Any:

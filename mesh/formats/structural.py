@@ -9,6 +9,7 @@ correct a file.  So if decoding failed, the document is walked here along the sa
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -21,7 +22,7 @@ from mesh.limits import ERRORS_MAX
 _JSON_TYPES: tuple[tuple[type, str], ...] = (
     (bool, "boolean"),
     (str, "string"),
-    (int, "integer"),
+    (int, "number"),
     (float, "number"),
     (list, "array"),
     (dict, "object"),
@@ -30,22 +31,18 @@ _JSON_TYPES: tuple[tuple[type, str], ...] = (
 
 def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
     """Return all errors of the JSON value `value` against a declared type; [] if there are none."""
-    errors: list[FieldError] = []
-    for error in _walk(_info(declared), value, path):
-        errors.append(error)
-        if len(errors) >= ERRORS_MAX:
-            break
-    return errors
+    return list(islice(_walk(type_info(declared), value, path), ERRORS_MAX))
 
 
 @lru_cache(maxsize=1024)
-def _info(declared: Any) -> mi.Type:
+def type_info(declared: Any) -> mi.Type:
+    """Return msgspec's description of a type, which is slow to compute."""
     return mi.type_info(declared)
 
 
 @lru_cache(maxsize=4096)
 def _fields(struct: Any) -> tuple[mi.Field, ...]:
-    return tuple(_info(struct).fields)  # type: ignore[attr-defined]
+    return tuple(type_info(struct).fields)  # type: ignore[attr-defined]
 
 
 def join(path: str, name: str) -> str:
@@ -58,7 +55,7 @@ def json_type(value: Any) -> str:
         return "null"
     for python, name in _JSON_TYPES:
         if isinstance(value, python):
-            return "number" if name == "integer" else name
+            return name
     return type(value).__name__
 
 

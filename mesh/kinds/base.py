@@ -40,6 +40,7 @@ Reading a kind
 statuses, and `DATAPLANE.owns(resource)` narrows one of any kind.
 """
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Flag, auto
@@ -108,6 +109,7 @@ Int32 = Annotated[int, Meta(ge=-(2**31), le=2**31 - 1)]
 Count = Annotated[int, Meta(ge=0, le=2**31 - 1)]
 """A non-negative integer. Policies declare it as unsigned, but limit it to 31 bits, as Kuma does."""
 IntOrString = Int32 | str
+NonEmpty = Annotated[str, Meta(min_length=1)]
 StringInt = Annotated[str, Meta(pattern=r"^[0-9]*$")]
 """A 64-bit counter, encoded as a JSON string so that clients do not round it. "" means 0."""
 KeyMaterial = Annotated[str, Meta(extra={"redact": "all"})]
@@ -172,10 +174,7 @@ class Kind[SpecT = Any, StatusT = Any]:
         scope: Whether resources belong to a mesh, or are global.
         path: The URL segment, such as "meshtimeouts"; "" if the HTTP API does not serve the kind.
         path_aliases: Other URL segments that the API accepts.
-        arg: The name in `raftmesh get <arg>`; "" if there is none.
-        arg_aliases: Other names that the command line accepts.
-        singular: The display name of one resource.
-        plural: The display name of several resources.
+        arg_aliases: Other names than `arg` that the command line accepts.
         short: The abbreviation in KRIs (Kuma resource identifiers), such as "mt"; "" if the kind has none.
         wrapped: Whether documents have the spec under `spec` and the status under `status`. Otherwise the spec's fields
             are at the top level.
@@ -202,10 +201,7 @@ class Kind[SpecT = Any, StatusT = Any]:
     spec_type: type[SpecT]
     status_type: type[StatusT] | None = None
     path_aliases: tuple[str, ...] = ()
-    arg: str = ""
     arg_aliases: tuple[str, ...] = ()
-    singular: str = ""
-    plural: str = ""
     short: str = ""
     wrapped: bool = True
     read_only: bool = False
@@ -239,6 +235,25 @@ class Kind[SpecT = Any, StatusT = Any]:
     def owns(self, resource: Resource) -> TypeGuard[Resource[SpecT, StatusT]]:
         """Return whether a resource is of this kind."""
         return resource.kind == self.name
+
+    @property
+    def arg(self) -> str:
+        """The name in `raftmesh get <arg>`, with hyphens if the path has them; "" if users do not write the kind."""
+        if self.read_only or not self.path:
+            return ""
+        return self.path.removesuffix("s") if "-" in self.path else self.name.lower()
+
+    @property
+    def singular(self) -> str:
+        """The display name of one resource, such as "Mesh HTTP Route"."""
+        return " ".join(re.findall("OpenTelemetry|[A-Z][a-z]+|[A-Z]+(?![a-z])", self.name))
+
+    @property
+    def plural(self) -> str:
+        """The display name of several resources."""
+        if re.search("[^aeiou]y$", self.name):
+            return self.singular.removesuffix("y") + "ies"
+        return self.singular + ("es" if self.name.endswith(("s", "S", "sh", "ch")) else "s")
 
     @property
     def model(self) -> type[Model]:

@@ -5,10 +5,14 @@ import binascii
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import msgspec
 
 from mesh.errors import FieldError
+from mesh.kinds.common import ports_of
 from mesh.limits import LABEL_NAME_CHARS_MAX, NAME_CHARS_MAX
-from mesh.resource import SERVICE_TAG, Resource, section_of
+from mesh.resource import SERVICE_TAG, Resource
 
 type Errors = Iterator[FieldError]
 
@@ -22,6 +26,10 @@ SELECTOR_VALUE = (
     'tag value must consist of alphanumeric characters, dots, dashes, slashes and underscores or be "*"'
 )
 TAG_VALUE_EMPTY = "tag value must be non-empty"
+NOT_A_NAME = (
+    "invalid characters. A lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, "
+    "'-' or '.', and must start and end with an alphanumeric character"
+)
 NOT_IP = "address has to be valid IP address"
 NOT_IP_OR_NAME = "address has to be valid IP address or domain name"
 
@@ -34,6 +42,12 @@ _DNS_NAME = re.compile(r"([a-zA-Z0-9_][a-zA-Z0-9_-]{0,62})(\.[a-zA-Z0-9_][a-zA-Z
 def key(path: str, name: str) -> str:
     """Return the field path of a map entry, such as `tags["version"]`."""
     return f'{path}["{name}"]'
+
+
+def set_fields(struct: msgspec.Struct) -> dict[str, Any]:
+    """Return the fields of a struct that are not None, by their names in documents."""
+    fields = zip(struct.__struct_encode_fields__, msgspec.structs.astuple(struct), strict=True)
+    return {name: value for name, value in fields if value is not None}
 
 
 def is_ip(text: str) -> bool:
@@ -133,17 +147,14 @@ def warn_of_server_names(resource: Resource) -> Iterable[str]:
 
     The name becomes part of the TLS server name (SNI), which cross-zone traffic requires.
     """
-    spec = resource.spec
-    match = getattr(spec, "match", None)
-    ports = (match,) if match is not None else spec.ports
-    for port in ports:
-        section = section_of(getattr(port, "name", None), port.port)
-        error = _label_error(resource.display_name)
-        if error:
-            yield (
-                f'Invalid {resource.kind} SNI (port "{section}"): name "{resource.display_name}" does not '
-                f"conform to RFC 1123: {error}. This is deprecated."
-            )
+    name = resource.display_name
+    if not (error := _label_error(name)):
+        return
+    for port in ports_of(resource):
+        yield (
+            f'Invalid {resource.kind} SNI (port "{port.section}"): name "{name}" does not '
+            f"conform to RFC 1123: {error}. This is deprecated."
+        )
 
 
 def _label_error(name: str) -> str:

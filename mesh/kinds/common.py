@@ -1,8 +1,10 @@
-"""Structs that several kinds share."""
+"""Structs that several kinds share, and the ports that all kinds of destinations have."""
 
-from typing import Literal
+from collections.abc import Sequence
+from typing import Any, Literal
 
 from mesh.kinds.base import FreeForm, KeyBytes, KeyMaterial, Labels, Model, SecretName, UInt32
+from mesh.resource import Resource
 
 Loading = Literal["All", "OnDemand"]
 
@@ -114,3 +116,9 @@ class Vip(Model):
     """
 
     ip: str | None = None
+
+
+def ports_of(service: Resource) -> Sequence[Any]:
+    """Return the ports of a destination, each with `port`, `section` and `app_protocol`."""
+    match = getattr(service.spec, "match", None)
+    return (match,) if match is not None else service.spec.ports

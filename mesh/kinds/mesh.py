@@ -281,6 +281,12 @@ _CA_TYPES = ("builtin", "provided", *EXTERNAL_TYPES)
 _BACKENDS_MAX = 1
 
 
+def services_mode(reader: Reader, mesh: str) -> MeshServicesMode | None:
+    """Return the effective `meshServices.mode` of a mesh; None if the mesh does not exist."""
+    stored = MESH.get(reader, "", mesh)
+    return None if stored is None else stored.spec.mesh_services_mode
+
+
 def restricts_outbound(setting: bool | None, *, is_3_0: bool) -> bool:
     """Return whether a transparent proxy that declares no reachable destinations can reach none, instead of all.
 
@@ -398,13 +404,7 @@ def _source(path: str, source: DataSource | None, bytes_max: int) -> Errors:
     if source is None:
         yield FieldError(path, "has to be defined")
         return
-    sources = {
-        "secret": source.secret,
-        "file": source.file,
-        "inline": source.inline,
-        "inlineString": source.inline_string,
-    }
-    given = {form: text for form, text in sources.items() if text is not None}
+    given = checks.set_fields(source)
     if not given:
         yield FieldError(path, "data source has to be chosen. Available sources: secret, file, inline")
     for form, text in given.items():
@@ -448,10 +448,7 @@ MESH = Kind(
     name="Mesh",
     scope="global",
     path="meshes",
-    arg="mesh",
     short="m",
-    singular="Mesh",
-    plural="Meshes",
     spec_type=Mesh,
     selectors=("constraints",),
     wrapped=False,

@@ -1,6 +1,6 @@
 """The logging, tracing and metrics backends of a Mesh."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Literal, Protocol
 
 from msgspec import Meta, field
@@ -221,6 +221,17 @@ def _types(path: str, backend: _Backend, known: Sequence[str]) -> Errors:
         yield FieldError(f"{path}.type", message)
 
 
+def _conf[Settings: Model](
+    path: str, declared: type[Settings], conf: Conf | None, check: Callable[[str, Settings], Errors]
+) -> Errors:
+    """Check that a backend's `conf` can be read as the declared struct, and then check its values."""
+    settings, unreadable = read_conf(declared, conf)
+    if unreadable:
+        yield FieldError(path, unreadable)
+    else:
+        yield from check(path, settings)
+
+
 def check_logging(conf: Logging) -> Errors:
     """Check the `logging` section of a Mesh."""
     yield from names("logging.backends", conf.backends)
@@ -228,28 +239,22 @@ def check_logging(conf: Logging) -> Errors:
         path = f"logging.backends[{position}]"
         yield from _types(path, backend, ("tcp", "file"))
         if backend.type == "tcp":
-            yield from _tcp_logging(f"{path}.config", backend.conf)
+            yield from _conf(f"{path}.config", TcpLogging, backend.conf, _tcp_logging)
         elif backend.type == "file":
-            yield from _file_logging(f"{path}.config", backend.conf)
+            yield from _conf(f"{path}.config", FileLogging, backend.conf, _file_logging)
     message = "has to be set to one of the logging backend in mesh"
     yield from check_chosen("logging.defaultBackend", conf.default_backend, conf.backends, message)
 
 
-def _tcp_logging(path: str, conf: Conf | None) -> Errors:
-    settings, unreadable = read_conf(TcpLogging, conf)
-    if unreadable:
-        yield FieldError(path, unreadable)
-    elif not settings.address:
+def _tcp_logging(path: str, settings: TcpLogging) -> Errors:
+    if not settings.address:
         yield FieldError(f"{path}.address", _EMPTY)
     elif not _is_host_port(settings.address):
         yield FieldError(f"{path}.address", "has to be in format of HOST:PORT")
 
 
-def _file_logging(path: str, conf: Conf | None) -> Errors:
-    settings, unreadable = read_conf(FileLogging, conf)
-    if unreadable:
-        yield FieldError(path, unreadable)
-    elif not settings.path:
+def _file_logging(path: str, settings: FileLogging) -> Errors:
+    if not settings.path:
         yield FieldError(f"{path}.path", _EMPTY)
 
 
@@ -269,18 +274,14 @@ def check_tracing(conf: Tracing) -> Errors:
             yield FieldError(f"{path}.sampling", "has to be in [0.0 - 100.0] range")
         yield from _types(path, backend, ("zipkin", "datadog"))
         if backend.type == "zipkin":
-            yield from _zipkin(f"{path}.config", backend.conf)
+            yield from _conf(f"{path}.config", Zipkin, backend.conf, _zipkin)
         elif backend.type == "datadog":
-            yield from _datadog(f"{path}.config", backend.conf)
+            yield from _conf(f"{path}.config", Datadog, backend.conf, _datadog)
     message = "has to be set to one of the tracing backend in mesh"
     yield from check_chosen("tracing.defaultBackend", conf.default_backend, conf.backends, message)
 
 
-def _zipkin(path: str, conf: Conf | None) -> Errors:
-    settings, unreadable = read_conf(Zipkin, conf)
-    if unreadable:
-        yield FieldError(path, unreadable)
-        return
+def _zipkin(path: str, settings: Zipkin) -> Errors:
     if settings.api_version and settings.api_version not in _API_VERSIONS:
         message = f"has invalid value. Allowed values: {', '.join(_API_VERSIONS)}"
         yield FieldError(f"{path}.apiVersion", message)
@@ -298,11 +299,7 @@ def _zipkin(path: str, conf: Conf | None) -> Errors:
         yield FieldError(f"{path}.url", "invalid URL")
 
 
-def _datadog(path: str, conf: Conf | None) -> Errors:
-    settings, unreadable = read_conf(Datadog, conf)
-    if unreadable:
-        yield FieldError(path, unreadable)
-        return
+def _datadog(path: str, settings: Datadog) -> Errors:
     if not settings.address:
         yield FieldError(f"{path}.address", _EMPTY)
     yield from checks.port(f"{path}.port", settings.port)

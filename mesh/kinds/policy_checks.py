@@ -5,7 +5,7 @@ absent passes.
 """
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -14,17 +14,20 @@ from mesh.formats import regexes
 from mesh.formats.dns_names import NOT_A_SUBDOMAIN, is_1123_subdomain
 from mesh.formats.durations import parse_ns
 from mesh.kinds import checks
-from mesh.kinds.policy_limits import HOSTNAME_CHARS_MAX
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import BackendRef, Match, OpenTelemetry, SNIMatch, SpiffeIDMatch, TargetRef
+from mesh.limits import HOSTNAME_CHARS_MAX
 from mesh.resource import POLICY_ROLE, SERVICE_TAG, Resource
-
-type Errors = Iterator[FieldError]
 
 MUST_BE_SET = "must be set"
 DEFINED = "must be defined"
 NOT_DEFINED = "must not be defined"
 TO_NEEDS_GATEWAY = (
     f"{NOT_DEFINED} unless spec.targetRef selects gateways; for a sidecar's inbounds, use spec.rules"
+)
+FROM_AT_GATEWAY = (
+    f"{NOT_DEFINED} when the scope includes a Gateway, select only proxyType Sidecar or select only "
+    "gateways and use spec.to"
 )
 NOT_EMPTY = "must not be empty"
 INBOUND_ONLY = "can only be used with inbound policies"
@@ -53,6 +56,13 @@ def top_kinds(resource: Resource, *extra: str) -> tuple[str, ...]:
 def top_kind(ref: TargetRef | None) -> str:
     """Return the kind of a top-level targetRef; "Mesh" if it is absent."""
     return ref.kind if ref is not None else "Mesh"
+
+
+def call_targets(top: str) -> tuple[str, ...]:
+    """Return the kinds that the `to` of a timeout or retry may target, given the kind of the top-level targetRef."""
+    if top in ("MeshGateway", "MeshHTTPRoute"):
+        return ("Mesh", "MeshExternalService")
+    return (*DESTINATIONS, "MeshHTTPRoute")
 
 
 def includes_gateways(ref: TargetRef | None) -> bool:
@@ -104,12 +114,11 @@ def target_ref(
     forbidden = _FORBIDDEN[ref.kind]
     if ref.kind == "MeshGateway" and not gateway_tags:
         forbidden = ("tags", *forbidden)
+    given = checks.set_fields(ref)
     for name in forbidden:
-        if getattr(ref, name):
-            yield FieldError(
-                f"{path}.{_DOCUMENT_NAMES.get(name, name)}", f"must not be set with kind {ref.kind}"
-            )
-    if ref.proxy_types == () and "proxy_types" not in forbidden:
+        if given.get(name):
+            yield FieldError(f"{path}.{name}", f"must not be set with kind {ref.kind}")
+    if ref.proxy_types == () and "proxyTypes" not in forbidden:
         yield FieldError(f"{path}.proxyTypes", "must be undefined or have at least one element")
     if ref.kind == "Dataplane" and ref.section_name and not inbound:
         yield FieldError(f"{path}.sectionName", INBOUND_ONLY)
@@ -124,21 +133,20 @@ PROXY_TYPES = ("Sidecar", "Gateway")
 _NAMED_OR_LABELLED = ("MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute")
 
 _FORBIDDEN: dict[str, tuple[str, ...]] = {
-    "Mesh": ("tags", "mesh", "labels", "namespace", "section_name"),
-    "MeshSubset": ("name", "mesh", "labels", "namespace", "section_name"),
-    "MeshService": ("tags", "mesh", "proxy_types"),
-    "MeshExternalService": ("tags", "mesh", "proxy_types", "section_name"),
-    "MeshMultiZoneService": ("tags", "mesh", "proxy_types"),
-    "MeshHTTPRoute": ("tags", "mesh", "proxy_types", "section_name"),
-    "MeshServiceSubset": ("mesh", "labels", "namespace", "section_name", "proxy_types"),
-    "MeshGateway": ("mesh", "labels", "namespace", "section_name", "proxy_types"),
-    "Dataplane": ("tags", "mesh", "proxy_types"),
+    "Mesh": ("tags", "mesh", "labels", "namespace", "sectionName"),
+    "MeshSubset": ("name", "mesh", "labels", "namespace", "sectionName"),
+    "MeshService": ("tags", "mesh", "proxyTypes"),
+    "MeshExternalService": ("tags", "mesh", "proxyTypes", "sectionName"),
+    "MeshMultiZoneService": ("tags", "mesh", "proxyTypes"),
+    "MeshHTTPRoute": ("tags", "mesh", "proxyTypes", "sectionName"),
+    "MeshServiceSubset": ("mesh", "labels", "namespace", "sectionName", "proxyTypes"),
+    "MeshGateway": ("mesh", "labels", "namespace", "sectionName", "proxyTypes"),
+    "Dataplane": ("tags", "mesh", "proxyTypes"),
 }
 UNRESOLVED_BACKEND = "kuma.io/unresolved-backend"
 """The placeholder name of a missing backend in the routes that Kuma translates from the Gateway API."""
 FAILING_BACKEND: dict[str, Any] = {"kind": "MeshService", "name": UNRESOLVED_BACKEND, "port": 1}
 """raftmesh's placeholder for a missing backend, recognized by its port. Its share of the requests gets status 500."""
-_DOCUMENT_NAMES = {"section_name": "sectionName", "proxy_types": "proxyTypes"}
 
 
 def _names(ref: TargetRef | BackendRef, path: str) -> Errors:
@@ -175,6 +183,20 @@ def lists(spec: Any, *, required: bool = True, replaced: tuple[str, ...] = ("to"
         yield FieldError("spec", "fields 'to' and 'from' must be empty when 'rules' is defined")
     elif rules and from_:
         yield FieldError("spec", "field 'from' must be empty when 'rules' is defined")
+
+
+def targeted[Config](
+    entries: Sequence[Any], name: str, supported: Collection[str], check: Callable[[Config, str], Errors]
+) -> Errors:
+    """Check the targetRef and the `default` of each entry in a policy's list `name`, which is "to" or "from".
+
+    Args:
+        supported: The kinds that the entries may target.
+        check: Yields the errors of a `default`, given its path.
+    """
+    for index, entry in enumerate(entries):
+        yield from target_ref(entry.target_ref, f"spec.{name}[{index}].targetRef", supported)
+        yield from check(entry.default, f"spec.{name}[{index}].default")
 
 
 def sides(ref: TargetRef | None, **entries: Sequence[Any]) -> Errors:

@@ -6,6 +6,7 @@ import msgspec
 from msgspec import Meta
 
 from mesh.kinds.base import Count, Credential, Labels, Model, Tags, Url, default
+from mesh.kinds.common import Condition
 
 RefKind = Literal[
     "Mesh",
@@ -177,7 +178,7 @@ class OpenTelemetry(Model):
     backend_ref: BackendResourceRef | None = None
 
 
-class OtelCondition(Model):
+class OtelCondition(Condition):
     """A condition that reports whether the policy's references to MeshOpenTelemetryBackends resolve.
 
     Attributes:
@@ -186,11 +187,6 @@ class OtelCondition(Model):
         reason: A machine-readable word that explains the status, such as `UnresolvedBackendRefs`.
         message: A human-readable explanation of the status.
     """
-
-    type: str
-    status: Literal["True", "False", "Unknown"]
-    reason: str
-    message: str
 
 
 class PolicyStatus(Model):

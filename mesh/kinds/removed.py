@@ -19,80 +19,36 @@ class RemovedKind:
         path: Its URL segment in Kuma's API.
         arg: Its name on the command line.
         instead: The kinds that replace it, as text for a message.
-        docs: The path of the page about the first replacement in Kuma's documentation.
     """
 
     name: str
     path: str
     arg: str
     instead: str
-    docs: str
 
     @property
     def detail(self) -> str:
         """The error message for a user of this kind, which names the replacement and its documentation."""
-        return f"{self.name} was removed: use {self.instead}, see {_DOCS}/{self.docs}/"
+        first = self.instead.split()[0]
+        section = "networking" if first in ("MeshExternalService", "HostnameGenerator") else "policies"
+        return f"{self.name} was removed: use {self.instead}, see {_DOCS}/{section}/{first.lower()}/"
 
 
 _ALL = (
-    RemovedKind(
-        "CircuitBreaker",
-        "circuit-breakers",
-        "circuit-breaker",
-        "MeshCircuitBreaker",
-        "policies/meshcircuitbreaker",
-    ),
-    RemovedKind(
-        "ExternalService",
-        "external-services",
-        "external-service",
-        "MeshExternalService",
-        "networking/meshexternalservice",
-    ),
-    RemovedKind(
-        "FaultInjection",
-        "fault-injections",
-        "fault-injection",
-        "MeshFaultInjection",
-        "policies/meshfaultinjection",
-    ),
-    RemovedKind("HealthCheck", "health-checks", "healthcheck", "MeshHealthCheck", "policies/meshhealthcheck"),
-    RemovedKind(
-        "MeshGatewayRoute",
-        "meshgatewayroutes",
-        "meshgatewayroute",
-        "MeshHTTPRoute or MeshTCPRoute",
-        "policies/meshhttproute",
-    ),
-    RemovedKind(
-        "ProxyTemplate", "proxytemplates", "proxytemplate", "MeshProxyPatch", "policies/meshproxypatch"
-    ),
-    RemovedKind("RateLimit", "rate-limits", "rate-limit", "MeshRateLimit", "policies/meshratelimit"),
-    RemovedKind("Retry", "retries", "retry", "MeshRetry", "policies/meshretry"),
-    RemovedKind("Timeout", "timeouts", "timeout", "MeshTimeout", "policies/meshtimeout"),
-    RemovedKind("TrafficLog", "traffic-logs", "traffic-log", "MeshAccessLog", "policies/meshaccesslog"),
-    RemovedKind(
-        "TrafficPermission",
-        "traffic-permissions",
-        "traffic-permission",
-        "MeshTrafficPermission",
-        "policies/meshtrafficpermission",
-    ),
-    RemovedKind(
-        "TrafficRoute",
-        "traffic-routes",
-        "traffic-route",
-        "MeshHTTPRoute or MeshTCPRoute",
-        "policies/meshhttproute",
-    ),
-    RemovedKind("TrafficTrace", "traffic-traces", "traffic-trace", "MeshTrace", "policies/meshtrace"),
-    RemovedKind(
-        "VirtualOutbound",
-        "virtual-outbounds",
-        "virtual-outbound",
-        "HostnameGenerator",
-        "networking/hostnamegenerator",
-    ),
+    RemovedKind("CircuitBreaker", "circuit-breakers", "circuit-breaker", "MeshCircuitBreaker"),
+    RemovedKind("ExternalService", "external-services", "external-service", "MeshExternalService"),
+    RemovedKind("FaultInjection", "fault-injections", "fault-injection", "MeshFaultInjection"),
+    RemovedKind("HealthCheck", "health-checks", "healthcheck", "MeshHealthCheck"),
+    RemovedKind("MeshGatewayRoute", "meshgatewayroutes", "meshgatewayroute", "MeshHTTPRoute or MeshTCPRoute"),
+    RemovedKind("ProxyTemplate", "proxytemplates", "proxytemplate", "MeshProxyPatch"),
+    RemovedKind("RateLimit", "rate-limits", "rate-limit", "MeshRateLimit"),
+    RemovedKind("Retry", "retries", "retry", "MeshRetry"),
+    RemovedKind("Timeout", "timeouts", "timeout", "MeshTimeout"),
+    RemovedKind("TrafficLog", "traffic-logs", "traffic-log", "MeshAccessLog"),
+    RemovedKind("TrafficPermission", "traffic-permissions", "traffic-permission", "MeshTrafficPermission"),
+    RemovedKind("TrafficRoute", "traffic-routes", "traffic-route", "MeshHTTPRoute or MeshTCPRoute"),
+    RemovedKind("TrafficTrace", "traffic-traces", "traffic-trace", "MeshTrace"),
+    RemovedKind("VirtualOutbound", "virtual-outbounds", "virtual-outbound", "HostnameGenerator"),
 )
 REMOVED: Mapping[str, RemovedKind] = MappingProxyType({kind.name: kind for kind in _ALL})
 _BY_ARG = {arg: kind for kind in _ALL for arg in (kind.name.lower(), kind.path, kind.arg, f"{kind.arg}s")}

@@ -4,7 +4,6 @@ from collections.abc import Collection
 from typing import Any
 
 from mesh.errors import closest
-from mesh.kinds.base import required
 from mesh.kinds.proxies.pods import OWNER, is_pod, owner_name, parse_service_tag, readable_name, workload_name
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService
@@ -25,7 +24,7 @@ from mesh.proxies.identity import (
     zone_of_proxy,
 )
 from mesh.proxies.selection import dataplanes_of
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.resource import K8S_NAMESPACE, SERVICE_TAG, Resource
 
 EXTERNAL_PREFIX = "MeshExternalService/"
@@ -57,7 +56,10 @@ def caller_ids(reader: Reader, mesh: str, service: str, zone: str) -> list[str]:
     if listed:
         return sorted(listed)
     # A caller without a port has no MeshService.
-    paths = {_future_path(identity, service) for identity in MESH_IDENTITY.list(reader, mesh)}
+    identities = list(MESH_IDENTITY.list(reader, mesh))
+    # Global has the identities of all zones, whose paths may differ. Another zone must assume that its own is alike.
+    of_zone = [identity for identity in identities if identity.zone in ("", zone)]
+    paths = {_future_path(identity, service) for identity in of_zone or identities}
     if "" in paths:
         raise UnknownService(
             f"zone {zone!r} has no MeshService {service!r} with an identity; start it, or allow its SPIFFE ID, "
@@ -214,7 +216,7 @@ def _future_path(identity: Resource, service: str) -> str:
 
 def services_behind_role(reader: Reader, mesh: str, role: str) -> list[str]:
     """Return the services of the instances that offer a role, whose inbound policies apply to its calls."""
-    offering = (required(reader.get(*key)) for key in reader.lookup("dataplane_by_role", mesh, role))
+    offering = indexed(reader, "dataplane_by_role", mesh, role)
     if services := {service for dataplane in offering for service in services_of(dataplane)}:
         return sorted(services)
     # A generated MeshService outlives its instances, and keeps their identities.

@@ -155,6 +155,7 @@ class Capabilities(NamedTuple):
         counting: How its listeners count traffic.
         lean_stats: Its outbound listeners leave out most statistics.
         otel_log_service: Its OpenTelemetry loggers have `grpc_service`, in place of the deprecated `common_config`.
+        logs_callers: The access logs of its inbounds name a caller with mTLS. In Kuma, every caller is "unknown".
     """
 
     delta: bool = False
@@ -193,6 +194,7 @@ class Capabilities(NamedTuple):
     counting: Counting = Counting.NONE
     lean_stats: bool = False
     otel_log_service: bool = False
+    logs_callers: bool = False
 
     @property
     def expects_prompt_hello(self) -> bool:
@@ -256,6 +258,8 @@ def capabilities_of(metadata: Mapping[str, Any]) -> Capabilities:
         counting=_counting(flags, envoy),
         lean_stats=LEAN_STATS in flags,
         otel_log_service=OTEL_LOG_SERVICE in flags,
+        # A proxy only has this flag if it started after the upgrade from 0.6 was finished, so no listener changes.
+        logs_callers=OTEL_LOG_SERVICE in flags,
     )
 
 
@@ -281,7 +285,12 @@ def release_of(versions: object, program: str) -> Release:
     """Return the release of "kumaDp", which is any runner, or of "envoy" in a proxy's `version`, such as (2, 14)."""
     reported = versions.get(program) if isinstance(versions, Mapping) else None
     version = reported.get("version") if isinstance(reported, Mapping) else None
-    match = re.match(r"(\d{1,4})\.(\d{1,4})\.", str(version))
+    return parse_release(str(version))
+
+
+def parse_release(version: str) -> Release:
+    """Return the release of a version, such as (2, 14) of "2.14.3"; UNKNOWN_RELEASE if it has another form."""
+    match = re.match(r"(\d{1,4})\.(\d{1,4})\.", version)
     return (int(match[1]), int(match[2])) if match else UNKNOWN_RELEASE
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.proxies.coverage import has_mesh_ca, has_mtls
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.resource import DIRECT, DIRECT_FROM, Resource
 
 STANDS_FOR = "raftmesh.io/service"
@@ -21,11 +21,8 @@ def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
 
     Those of other zones are ignored, or a zone could attract the requests for any service.
     """
-    keys = reader.lookup("by_label", "MeshExternalService", mesh, STANDS_FOR, service)
-    resources = (reader.get(*key) for key in sorted(keys))
-    return next(
-        (external.name for external in resources if external is not None and external.zone in ("", zone)), ""
-    )
+    externals = indexed(reader, "by_label", "MeshExternalService", mesh, STANDS_FOR, service)
+    return next((external.name for external in externals if external.zone in ("", zone)), "")
 
 
 def services_open_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.proxies.coverage import permissive_ports
 from mesh.proxies.insights import insight_key, recorded_capabilities
 from mesh.proxies.readiness import has_deregistered
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.records import DIRECT_ACCESS
 from mesh.records.loading import caller_of
 from mesh.records.values import DirectGrant
@@ -112,9 +112,8 @@ def peer_addresses(reader: Reader, host: Resource) -> dict[str, str]:
     networking = host.spec.networking
     peers = {}
     for service in sorted({inbound.service for inbound in networking.inbound}):
-        for key in reader.lookup("dataplane_by_service", host.mesh, service):
-            peer = reader.get(*key)
-            if peer is not None and peer.spec.networking.address != networking.address:
+        for peer in indexed(reader, "dataplane_by_service", host.mesh, service):
+            if peer.spec.networking.address != networking.address:
                 peers[peer.spec.networking.address] = peer.name
     return peers
 

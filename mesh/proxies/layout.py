@@ -6,6 +6,7 @@ from typing import Any
 
 from mesh import naming
 from mesh.kinds.base import required
+from mesh.kinds.common import ports_of
 from mesh.kinds.mesh import MESH, restricts_outbound
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound, Listener, ReachableRef
@@ -92,16 +93,11 @@ def _destinations(reached: Iterable[tuple[Resource, Any]]) -> list[Json]:
         {
             "kri": kri,
             "port": by_kri[kri].port,
-            "protocol": protocol_of(by_kri[kri]),
+            "protocol": by_kri[kri].app_protocol or "tcp",
             "proxyResourceName": kri,
         }
         for kri in sorted(by_kri)
     ]
-
-
-def protocol_of(port: Any) -> str:
-    """Return the protocol of a destination's port."""
-    return str(getattr(port, "app_protocol", None) or getattr(port, "protocol", None) or "tcp")
 
 
 def reachable(
@@ -147,18 +143,3 @@ def destinations_of(reader: Reader, dataplane: Resource, ref: Any) -> list[Resou
     }
     keys = resolve_outbound(reader, meta_of(dataplane), target)
     return [service for key in keys if (service := reader.get(*key)) is not None]
-
-
-class _Match:
-    """The port of an external service, in the form of other destinations' ports."""
-
-    def __init__(self, match: Any) -> None:
-        self.port = match.port
-        self.protocol = match.protocol
-        self.section = str(match.port)
-
-
-def ports_of(service: Resource) -> list[Any]:
-    """Return the ports of a destination, each with `port` and `section`."""
-    match = getattr(service.spec, "match", None)
-    return [_Match(match)] if match is not None else list(service.spec.ports)

@@ -6,7 +6,7 @@ to stall it.
 
 import hashlib
 
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.records import FAILURE
 from mesh.records.values import Failure
 from mesh.resource import Resource, ResourceKey
@@ -28,8 +28,8 @@ def _suffix(key: ResourceKey) -> str:
 
 def recorded_failures(reader: Reader) -> list[Failure]:
     """Return all recorded failures, including outdated ones whose resource has since been changed or deleted."""
-    records = (reader.get(*key) for key in reader.lookup("failure_record"))
-    return [failure for record in records if record and (failure := FAILURE.value_of(record))]
+    records = indexed(reader, "failure_record")
+    return [failure for record in records if (failure := FAILURE.value_of(record))]
 
 
 def failures(reader: Reader) -> dict[ResourceKey, Failure]:

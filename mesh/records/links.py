@@ -60,6 +60,7 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
 
     Attributes:
         protocol: "events" between raftmesh clusters, "kds" with Kuma. It is stored under its earlier name.
+        peer_cluster_version: The cluster version that a raftmesh peer has last reported; 0 if it is unknown.
         lag_events, lag_s: The number of events that the peer has not acknowledged yet, and for how long.
         sent, received: The numbers of events or resources since the link connected.
         withheld, refused: The total numbers of resources that were not sent, and that were rejected.
@@ -101,6 +102,7 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     notice: str = ""
     revoked: str = ""
     revoked_epoch: int = 0
+    peer_cluster_version: int = 0
 
 
 class Holder(Struct, frozen=True, rename="camel"):

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from cp.api.context import Context
 from cp.api.requests.auth import author_of, requester_of, user_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for
 from cp.api.resources.crud import origin_of
 from cp.api.resources.writing import parse_guard
 from cp.api.routing import Reply, route
@@ -115,7 +114,7 @@ async def start_canary(request: web.Request, context: Context) -> Reply[StartedC
 async def reset_canary(request: web.Request, context: Context, mesh: str, service: str) -> Reply[CanaryReset]:
     """Give all instances of a service equal shares again, including those that a canary has put on standby."""
     require_mesh(user_of(request, context), mesh)
-    allowed = allowed_for(request, context)
+    allowed = requester_of(request, context).allowed
     title = "Could not reset a canary"
     had_split = False
 

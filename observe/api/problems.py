@@ -10,8 +10,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cp.api.context import Context
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import may_see, may_see_proxies
 from cp.api.requests.parameters import flag
 from cp.api.requests.scope import mesh_in_scope
 from cp.api.routing import route
@@ -23,7 +23,6 @@ from mesh.analysis.diagnostic import Diagnostic, by_urgency, problem_id
 from mesh.documents.codec import rfc3339
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.pods import with_readable_names
-from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from observe.api.topology import evaluation_time_ms
@@ -128,12 +127,12 @@ def _status(problems: Sequence[Diagnostic]) -> Status:
 def _visible(request: web.Request, context: Context, problems: Problems) -> list[Diagnostic]:
     """The list without the traffic and the changes that this request's user may not read."""
     meshes = {resource.name for resource in context.live.view.list("Mesh")}
-    hidden = {mesh for mesh in meshes if not may_see_proxies(request, context, mesh)}
+    hidden = {mesh for mesh in meshes if not requester_of(request, context).may_see_proxies(mesh)}
     visible = [candidate for candidate in problems.of_state if candidate.mesh in hidden]
     for problem in (candidate for candidate in problems.listed if candidate.mesh not in hidden):
         change = problem.change
         key = change and ResourceKey(change.type, change.mesh, change.name)
-        if key and not may_see(request, context, KINDS[key.kind], key):
+        if key and not requester_of(request, context).may_see(key):
             problem = replace(problem, change=None)
         if hidden:
             problem = replace(

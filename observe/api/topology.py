@@ -25,7 +25,6 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from observe.diagnosis.diagnostician import topology_for
-from observe.diagnosis.worker import own_zone
 from observe.zones.disconnected import with_unknown_zones
 from raftmesh_api.topology import GET_TOPOLOGY, MeshSummary, MeshTopology
 
@@ -55,7 +54,7 @@ async def get_topology(request: web.Request, context: Context) -> MeshTopology:
     return MeshTopology(
         index=view.index,
         time=rfc3339(time_ms),
-        zone=own_zone(context),
+        zone=context.own_zone,
         since=since,
         meshes=[_mesh(view, mesh) for mesh in within_scope(request, view.list("Mesh"))],
         links=[] if is_scoped(request) else list(map(public_state, known_links(context.config, view))),

@@ -7,15 +7,15 @@ import asyncio
 import contextlib
 import dataclasses
 from datetime import datetime
-from functools import cache, partial
+from functools import cache
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
 from cp.api.context import Context
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import JsonReply, route
 from cp.api.schemas import DURATION, FLAG, TEXT, TIME, one_of, query
@@ -29,7 +29,6 @@ from mesh.resource import ORIGIN, ResourceKey
 from mesh.view import View
 from observe.api.problems import problems_of
 from observe.api.topology import shown_topology
-from observe.diagnosis.worker import own_zone
 from observe.graph.directory import Directory
 from observe.graph.document import Subject, graph_document
 from observe.graph.reports import Reports
@@ -112,13 +111,13 @@ async def get_rates(request: web.Request, context: Context) -> JsonReply[Traffic
         _warn_of_lost_counts(listed, plain)
     else:
         listed = _only_handshakes(listed)
-    body |= await asyncio.to_thread(document_of_zones, listed, context.live.view, own_zone(context), plain.at)
+    body |= await asyncio.to_thread(document_of_zones, listed, context.live.view, context.own_zone, plain.at)
     if directory is not None:
         subject = Subject(
             service=plain.service,
             caller=request.query.get("caller", ""),
             with_series=with_series,
-            may_see=cache(partial(may_see_proxies, request, context)),
+            may_see=cache(requester_of(request, context).may_see_proxies),
         )
         problems = await problems_of(request, context, directory.topology.view, plain.mesh)
         reports = Reports(summary, directory, plain, is_disabled=not context.config.traffic.enabled)
@@ -185,7 +184,7 @@ async def _add_series(context: Context, summary: Summary, wanted: Query) -> Json
 
 def _connected(request: web.Request, context: Context, mesh: str) -> list[ProxyKey]:
     """Return the connected proxies that the user may see, including the zone proxies that all meshes share."""
-    view, may_see = context.live.view, cache(partial(may_see_proxies, request, context))
+    view, may_see = context.live.view, cache(requester_of(request, context).may_see_proxies)
     return [
         (kind, stored.mesh, stored.name)
         for kind, insight in INSIGHT_OF_KIND.items()
@@ -204,8 +203,8 @@ async def list_calls(request: web.Request, context: Context) -> ObservedCalls:
         request, context, Query(_since(request, context), mesh, request.query.get("service", ""))
     )
     meshes = [resource.name for resource in view.list("Mesh") if mesh in ("", resource.name)]
-    meshes = [name for name in meshes if may_see_proxies(request, context, name)]
-    zones = summary.zones or {own_zone(context): summary}
+    meshes = [name for name in meshes if requester_of(request, context).may_see_proxies(name)]
+    zones = summary.zones or {context.own_zone: summary}
     calls = await asyncio.to_thread(
         lambda: [call for zone in zones for call in call_documents(zones[zone], zone)]
     )
@@ -230,7 +229,7 @@ async def list_suggestions(request: web.Request, context: Context) -> Suggestion
     if what not in SUGGESTIONS:
         raise bad_parameter("type", f"{what[:40]!r} is not allowed; allowed: {', '.join(SUGGESTIONS)}")
     view, mesh = context.live.view, _mesh(request, context, "default")
-    if not own_zone(context):
+    if not context.own_zone:
         raise Problem(
             409, "Conflict", "suggestions need the configuration of proxies; ask the control plane of a zone"
         )
@@ -254,7 +253,7 @@ async def get_plaintext(request: web.Request, context: Context) -> Plaintext:
     """The ports that accept plaintext, and the clients that have sent it in the last days."""
     view = context.live.view
     mesh = _mesh(request, context, "default")
-    if not own_zone(context):
+    if not context.own_zone:
         raise Problem(409, "Conflict", "plaintext callers are known by zone; ask the control plane of a zone")
     summary = await _summary(request, context, Query(_since(request, context), mesh, window_s=0))
     ports = await asyncio.to_thread(port_modes, summary, view, mesh)
@@ -275,7 +274,7 @@ def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: st
 
 async def _summary(request: web.Request, context: Context, wanted: Query) -> Summary:
     summary = await context.services.get(TrafficService).summary(wanted)
-    summary.keep_meshes(partial(may_see_proxies, request, context))
+    summary.keep_meshes(requester_of(request, context).may_see_proxies)
     return summary
 
 
@@ -287,7 +286,7 @@ def _since(request: web.Request, context: Context) -> float:
 
 def _mesh(request: web.Request, context: Context, otherwise: str = "") -> str:
     if mesh := request.query.get("mesh") or otherwise:
-        allowed_for(request, context)(KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
+        requester_of(request, context).allowed(KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
         if context.live.view.get("Mesh", "", mesh) is None:
             raise not_found("Failed to retrieve Mesh")
     return mesh

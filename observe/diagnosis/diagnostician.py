@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cp.api.context import Context
+from cp.api.resources.restoration import why_not_undoable
 from cp.runtime.reconciliation.stalls import Stalls
 from cp.runtime.view.history import Entry
 from cp.write.analysis import analysis_context
@@ -38,13 +40,11 @@ from observe.diagnosis.incremental.sharing import (
 )
 from observe.diagnosis.inputs import ClusterState
 from observe.diagnosis.runner import ClusterAnalysis
-from observe.diagnosis.worker import Worker, own_zone
 from observe.traffic.edges import Query
 from observe.traffic.limits import LARGE_ZONE_PROXIES, STEP_S
 from observe.traffic.past import answerable, as_of
 from observe.traffic.service import Traffic
 from observe.traffic.summary import Summary
-from raftstore.types import Commit
 from xds.server.idle import IdleQueue
 
 # The rate window covers two report intervals, or WINDOW_S if the interval is automatic.
@@ -76,17 +76,12 @@ class _Result(NamedTuple):
 
 
 class Diagnostician:
-    """Computes the list of problems from the stored state and the traffic. Concurrent requests share the result.
+    """Computes the list of problems from the stored state and the traffic. Concurrent requests share the result."""
 
-    Args:
-        is_undoable: Returns whether a rollback can revert a commit.
-    """
-
-    def __init__(self, worker: Worker, is_undoable: Callable[[Commit], bool]) -> None:
-        self._worker = worker
-        self._traffic = worker.services.get(Traffic)
-        self._is_undoable = is_undoable
-        interval_s = worker.config.traffic.report_interval
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._traffic = context.services.get(Traffic)
+        interval_s = context.config.traffic.report_interval
         self._window_s = max(2 * interval_s, WINDOW_MIN_S) if interval_s else WINDOW_S
 
         self._observing = asyncio.Lock()
@@ -112,10 +107,10 @@ class Diagnostician:
 
     async def now(self, *, with_advice: bool = False) -> Problems:
         """Return the current problems, from the latest stored state and briefly cached traffic statistics."""
-        worker = self._worker
-        request = ProblemsRequest(worker.live.view.index, with_advice)
-        if not self._is_keeper and worker.workers is not None and self._is_large():
-            problems = await fetch_problems(worker.workers, request)
+        context = self._context
+        request = ProblemsRequest(context.live.view.index, with_advice)
+        if not self._is_keeper and context.workers is not None and self._is_large():
+            problems = await fetch_problems(context.workers, request)
             if problems is not None:
                 return problems
         return await self._compute(request)
@@ -123,7 +118,7 @@ class Diagnostician:
     async def at(self, view: View, time_s: float, *, with_advice: bool = False) -> Problems:
         """Return the problems in a past snapshot at the Unix time `time_s`, and in the traffic of the minute before."""
         async with self._looking_back:  # more threads would only compete with the event loop
-            state = self._state(view, await topology_for(self._worker, view), time_s)
+            state = self._state(view, await topology_for(self._context, view), time_s)
             problems = await asyncio.to_thread(self._analysis.run, state)
             advice = await asyncio.to_thread(self._advice.run, state) if with_advice else None
             query = Query(time_s - HOUR_S, window_s=STEP_S, at=time_s, finds_degraded=True)
@@ -190,7 +185,7 @@ class Diagnostician:
     async def _serve_requests(self) -> None:
         while True:
             request = await self._requests.get()
-            if await self._worker.live.wait_for(request.index, _CATCH_UP_S):
+            if await self._context.live.wait_for(request.index, _CATCH_UP_S):
                 await self._publish(await self._compute(request))
 
     async def _publish(self, problems: Problems) -> None:
@@ -203,7 +198,9 @@ class Diagnostician:
         traffic = self._traffic
         if traffic.of_zones is not None or traffic.unavailable:
             return False
-        return self._worker.live.view.count("Dataplane") >= LARGE_ZONE_PROXIES or traffic.collector.is_large()
+        return (
+            self._context.live.view.count("Dataplane") >= LARGE_ZONE_PROXIES or traffic.collector.is_large()
+        )
 
     async def _observe(self) -> None:
         """Ask all workers for their traffic and their stalled controllers, unless that was just done."""
@@ -233,12 +230,12 @@ class Diagnostician:
         return max(min(rest_s, FRESH_S_MAX - took_s), LARGE_FRESH_S)
 
     async def _ask_leader(self) -> None:
-        worker = self._worker
-        self._stalled = await worker.services.get_or_create(Stalls).problems(worker.workers, own_zone(worker))
+        context = self._context
+        self._stalled = await context.services.get(Stalls).problems(context.workers, context.own_zone)
 
     async def _evidence_for(self, traffic: Summary) -> Evidence:
         async with self._computing:
-            topology = await topology_for(self._worker, await self._note_changes())
+            topology = await topology_for(self._context, await self._note_changes())
         return await asyncio.to_thread(self._evidence, topology, Observation(traffic))
 
     # --- the list --------------------------------------------------------------------------------
@@ -271,7 +268,7 @@ class Diagnostician:
             is_current = self._result.observation is observation and self._result.is_partial == is_partial
             if not (is_current and self._satisfies(request, RENEWED_AFTER_S)):
                 view = await self._note_changes()
-                state = self._state(view, await topology_for(self._worker, view), time.time())
+                state = self._state(view, await topology_for(self._context, view), time.time())
                 problems = await asyncio.get_running_loop().run_in_executor(
                     self._thread, self._diagnose, state, observation, request.with_advice
                 )
@@ -300,15 +297,15 @@ class Diagnostician:
 
     def _state(self, view: View, topology: Topology, time_s: float) -> ClusterState:
         """Return the input of the analyzers. It must run on the event loop, which owns the contents of CA files."""
-        worker = self._worker
+        context = self._context
         return ClusterState(
-            worker.config,
+            context.config,
             view,
-            analysis_context(worker.config, view),
+            analysis_context(context.config, view),
             topology,
             time_s,
-            expirations=list(of_resources(worker, view, expiring_tokens(topology.credentials, time_s))),
-            is_stale=bool(worker.live.stale_reason),
+            expirations=list(of_resources(context, view, expiring_tokens(topology.credentials, time_s))),
+            is_stale=bool(context.live.stale_reason),
         )
 
     def _evidence(self, topology: Topology, observation: Observation) -> Evidence:
@@ -330,8 +327,8 @@ class Diagnostician:
 
     async def _note_changes(self) -> View:
         """Bring the recent changes up to the latest view, and return that view."""
-        view = self._worker.live.view
-        history = self._worker.live.history
+        view = self._context.live.view
+        history = self._context.live.history
         if commits := list(history.oldest_first(max(self._changes_index, history.base_index))):
             self._changes = await asyncio.to_thread(self._with_changes_in, commits)
         self._changes_index = view.index
@@ -340,7 +337,7 @@ class Diagnostician:
     def _with_changes_in(self, commits: Iterable[tuple[View, Entry]]) -> ChangeLog:
         changes: list[Noted] = []
         for before, entry in commits:
-            changes += changes_in(before, entry, is_undoable=self._is_undoable(entry.commit))
+            changes += changes_in(before, entry, is_undoable=not why_not_undoable(entry.commit))
         return self._changes.extended(changes)
 
 
@@ -364,6 +361,6 @@ class _LatestTopology:
             return self._topology
 
 
-async def topology_for(worker: Worker, view: View) -> Topology:
+async def topology_for(context: Context, view: View) -> Topology:
     """Return the summaries of all proxies and services in a snapshot. The worker caches the latest result."""
-    return await worker.services.get_or_create(_LatestTopology).get(view, own_zone(worker))
+    return await context.services.get_or_create(_LatestTopology).get(view, context.own_zone)

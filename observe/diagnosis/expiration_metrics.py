@@ -17,10 +17,6 @@ class Expirations(Collector):
     def __init__(self, context: Context) -> None:
         self._context = context
 
-    def describe(self) -> Iterator[Metric]:
-        """Yield nothing, so that registering this collector reads neither the view nor files."""
-        yield from ()
-
     def collect(self) -> Iterator[Metric]:
         files = GaugeMetricFamily(
             "certificate_file_expiration_timestamp_seconds",

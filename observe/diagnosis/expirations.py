@@ -16,6 +16,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from cp.api.context import Context
 from cp.auth.tokens import of_proxies, read_revocations
 from cp.enrollment.problems import describe_join_token, join_tokens_in_use
 from cp.pki.certificates.ca_backends import ReadFile
@@ -40,7 +41,6 @@ from mesh.records import GLOBAL_LINK
 from mesh.records.links import LinkStatus
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from observe.diagnosis.certificate_files import certificate_files
-from observe.diagnosis.worker import Worker, own_zone
 from xds.model.identity.admin_tls import ADMIN_CA
 
 # The shipped alerts have the same times, but give ACME clients until 14 days before to renew a resource's certificate.
@@ -115,28 +115,28 @@ class Expiration(NamedTuple):
         return f"{state} ({end:%Y-%m-%d %H:%M} UTC)"
 
 
-def expirations(worker: Worker, reader: Reader) -> Iterator[Expiration]:
+def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
     """Yield the expiry of all CAs and tokens, and of this replica's certificate files. Unreadable ones are skipped."""
-    for path in certificate_files(worker.config):
+    for path in certificate_files(context.config):
         with contextlib.suppress(OSError, ValueError):
-            yield of_file(worker.config.raft.node_id, path, read_certificates(path), time.time())
-    yield from of_resources(worker, reader, _recorded_tokens(reader))
+            yield of_file(context.config.raft.node_id, path, read_certificates(path), time.time())
+    yield from of_resources(context, reader, _recorded_tokens(reader))
 
 
-def of_resources(worker: Worker, reader: Reader, tokens: ProxyTokens) -> Iterator[Expiration]:
+def of_resources(context: Context, reader: Reader, tokens: ProxyTokens) -> Iterator[Expiration]:
     """Yield the expiry of the cluster's certificates, CAs, the tokens for joining and zones, and `tokens`."""
     yield from of_certificates(
-        reader, worker.source_files.read, worker.services.get_or_create(CertificateIndex), time.time()
+        reader, context.source_files.read, context.services.get_or_create(CertificateIndex), time.time()
     )
-    yield from _of_global_link(own_zone(worker), reader)
+    yield from _of_global_link(context.own_zone, reader)
     # Tokens are renewed without a quorum too, but that cannot be recorded.
     yield from (
         expiration
         for expiration in _of_proxies(reader, tokens)
-        if not (expiration.renews and worker.live.stale_reason)
+        if not (expiration.renews and context.live.stale_reason)
     )
     yield from _of_join_tokens(reader)
-    for link in known_links(worker.config, reader):
+    for link in known_links(context.config, reader):
         if link.token_expires_s:
             yield _of_zone_token(link)
 

@@ -64,10 +64,6 @@ class ProblemMetrics(Collector):
             not leadership.has_quorum and first == self._context.config.raft.node_id
         )
 
-    def describe(self) -> Iterator[Metric]:
-        """Yield nothing, so that registering this collector does not count as a scrape."""
-        yield from ()
-
     def collect(self) -> Iterator[Metric]:
         self._read_at = time.monotonic()
         if not self.is_in_charge() or self._read_at - self._computed_at > STALE_S:

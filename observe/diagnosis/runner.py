@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 
+from cp.api.context import Context
 from cp.net import descriptors
 from cp.pki.encryption.rotation import member_ids
 from cp.pki.encryption.status import describe
@@ -14,7 +15,6 @@ from mesh.analysis.registry import Category, Needs, select
 from mesh.analysis.runner import ViewAnalysis, load_analyzers
 from observe.diagnosis import analyzers
 from observe.diagnosis.inputs import ClusterState, Host, Replica, replica_check
-from observe.diagnosis.worker import Worker
 from raftmesh_api.cluster import Check, CheckStatus
 from raftmesh_api.problems import Severity
 from raftstore.errors import StoreError
@@ -48,43 +48,43 @@ def analyze_host(host: Host) -> list[Diagnostic]:
     return _run(Needs.HOST, host)
 
 
-async def analyze_replica(worker: Worker) -> list[Diagnostic]:
+async def analyze_replica(context: Context) -> list[Diagnostic]:
     """Return the diagnostics of a worker's replica, including the checks that pass."""
-    diagnostics = await asyncio.to_thread(analyze_host, Host(worker.config, worker.live.view))
+    diagnostics = await asyncio.to_thread(analyze_host, Host(context.config, context.live.view))
     try:
-        status = await worker.store.status()
-        history = await worker.services.get(Trail).contents()
+        status = await context.store.status()
+        history = await context.services.get(Trail).contents()
     except StoreError as error:
         return [*diagnostics, replica_check("replicas", "error", f"the store is not responding: {error}")]
-    replica = snapshot_replica(worker, status)._replace(
-        descriptor_shortage=await _descriptor_shortage(worker),
-        history_warning=size_warning(history, worker.config.history, worker.live.clock.now()),
+    replica = snapshot_replica(context, status)._replace(
+        descriptor_shortage=await _descriptor_shortage(context),
+        history_warning=size_warning(history, context.config.history, context.live.clock.now()),
     )
     return diagnostics + await asyncio.to_thread(_run, Needs.REPLICA, replica)
 
 
-async def _descriptor_shortage(worker: Worker) -> str:
+async def _descriptor_shortage(context: Context) -> str:
     """Return what a recent lack of file descriptors has caused in any worker of the replica, or ""."""
-    if worker.workers is not None and worker.config.workers > 1:
+    if context.workers is not None and context.config.workers > 1:
         with contextlib.suppress(StoreError):
-            responses = await ask_all(worker.workers, descriptors.SHORTAGE, None)
-            return max(responses.by_replica.get(worker.config.raft.node_id, ()), default="")
+            responses = await ask_all(context.workers, descriptors.SHORTAGE, None)
+            return max(responses.by_replica.get(context.config.raft.node_id, ()), default="")
     return descriptors.shortage()
 
 
-def snapshot_replica(worker: Worker, status: Status) -> Replica:
+def snapshot_replica(context: Context, status: Status) -> Replica:
     """Copy the state that the event loop changes, so that analyzers can read it in a thread."""
-    live = worker.live
+    live = context.live
     return Replica(
-        worker.config,
+        context.config,
         live.view,
         status,
         now_s=live.clock.now(),
-        encryption=describe(worker.store.inventory, member_ids(status)),
+        encryption=describe(context.store.inventory, member_ids(status)),
         stale_reason=live.stale_reason,
         clock_problem=live.clock.problem(),
         unreadable=dict(live.unreadable),
-        external_cas=list(worker.external.states(live.view)),
+        external_cas=list(context.external.states(live.view)),
     )
 
 

@@ -106,12 +106,7 @@ def denying_proxies(before: Resources, after: Resources) -> Iterator[ResourceKey
 
 
 def announce_drains(
-    state: Reachability,
-    before: Resources,
-    after: Resources,
-    seen: Summary,
-    meshes: Collection[str],
-    zone: str,
+    state: Reachability, before: Resources, after: Resources, seen: Summary, meshes: Collection[str]
 ) -> list[Announcement]:
     """Return one warning for each mesh, direction and reason.
 
@@ -119,7 +114,7 @@ def announce_drains(
         state: The paths of calls before the change.
         meshes: Those whose proxies the reader may see.
     """
-    sentences = _Sentences(state, seen, zone)
+    sentences = _Sentences(state, seen)
     for key, drain in predicted_drains(state.view, before, after):
         # A zone proxy of all meshes is not named, so the readers of any mesh may know of it.
         is_visible = key.mesh in meshes if key.mesh else bool(meshes)
@@ -141,12 +136,11 @@ def _announcement(sentence: _Sentence, ends: _Ends) -> Announcement:
 class _Sentences:
     """Collects the services at both ends of drained listeners."""
 
-    def __init__(self, state: Reachability, seen: Summary, zone: str) -> None:
+    def __init__(self, state: Reachability, seen: Summary) -> None:
         self.ends: dict[_Sentence, _Ends] = defaultdict(_Ends)
         self._state = state
         self._seen = seen
-        self._zone = zone
-        self._names = Names(state.view, zone)
+        self._names = Names(state.view, state.zone)
 
     def add(self, proxy: Resource, drain: Drain) -> None:
         def ends_of(subject: str) -> _Ends:
@@ -164,7 +158,7 @@ class _Sentences:
         elif drain.is_inbound:
             ends = ends_of(_INBOUND)
             # The listener of a gateway is no inbound.
-            inbound = inbound_at(proxy, source, str(drain.port), self._zone)
+            inbound = inbound_at(proxy, source, str(drain.port), self._state.zone)
             ends.destinations.add(f"{(inbound or source).name}:{drain.port}")
             for target in self._names.served_by(proxy, drain.port):
                 ends.callers.update(self._callers.get(target, ()))

@@ -54,15 +54,13 @@ def all_links(view: View, mesh: str, seen: Summary, zone: str) -> list[Edge]:
     return sorted({edge for proxy in view.list("Dataplane", mesh) for edge in links.ending_at(proxy)})
 
 
-def closed_links(
-    state: Reachability, before: Resources, after: Resources, seen: Summary, zone: str
-) -> list[Edge]:
+def closed_links(state: Reachability, before: Resources, after: Resources, seen: Summary) -> list[Edge]:
     """Return the links that a change would drain, sorted.
 
     Args:
         state: The paths of calls before the change.
     """
-    links = _Links(Names(state.view, zone), seen)
+    links = _Links(Names(state.view, state.zone), seen)
     closed: set[Edge] = set()
     for key, drain in predicted_drains(state.view, before, after):
         proxy = state.view.get(*key)

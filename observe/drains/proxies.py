@@ -7,6 +7,7 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS, policies_with
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from observe.traffic.edges import ZONE_PROXIES
 from xds.ecds.drains import drain_time_in
 
 DRAINING_KINDS = frozenset(
@@ -15,7 +16,6 @@ DRAINING_KINDS = frozenset(
 """The kinds that decide on access or transport, so that their changes can drain any proxy."""
 ROUTE_KINDS = ("MeshHTTPRoute", "MeshTCPRoute")
 """A zone proxy has a filter chain for each subset of a service that these name."""
-_ZONE_PROXY_KINDS = ("ZoneIngress", "ZoneEgress")
 # These can make listeners whose filters are not all sent by discovery, so that any policy can drain them.
 _INLINING_KINDS = ("MeshGateway", "MeshPassthrough", "MeshProxyPatch")
 
@@ -24,7 +24,7 @@ def is_likely_to_drain(view: View, key: ResourceKey) -> bool:
     """Return whether a change to a resource is likely enough to drain listeners to be checked by default."""
     if key.kind in DRAINING_KINDS:
         return True
-    if key.kind in ROUTE_KINDS and any(map(view.count, _ZONE_PROXY_KINDS)):
+    if key.kind in ROUTE_KINDS and any(map(view.count, ZONE_PROXIES)):
         return True
     return KINDS[key.kind].is_policy and any(view.count(kind, key.mesh) for kind in _INLINING_KINDS)
 

@@ -179,9 +179,8 @@ class _Graph:
         reporters = reports.of_instances(service) | {portion.flow.reporter for portion in portions}
         times = [reports.last_heard([reporter]) for reporter in reporters if reports.is_missing(reporter)]
         for proxy in () if reports.is_past else self._directory.members(service):
-            key = proxy.type, proxy.mesh, proxy.name
-            if key in reports.summary.reporting and reports.summary.is_silent(key):
-                times.append(reports.summary.reporting[key].heard_at)
+            if proxy.key in reports.summary.reporting and reports.summary.is_silent(proxy.key):
+                times.append(reports.summary.reporting[proxy.key].heard_at)
         return min(filter(None, times), default=0.0)
 
     def _total(self) -> tuple[Total, Json]:
@@ -230,11 +229,7 @@ class _Graph:
         changed = []
         for proxy, status in zip(proxies, statuses, strict=True):
             if status != proxy.status:
-                heard = (
-                    None
-                    if reports.is_past
-                    else reports.summary.reporting.get((proxy.type, proxy.mesh, proxy.name))
-                )
+                heard = None if reports.is_past else reports.summary.reporting.get(proxy.key)
                 since = timestamp(heard.heard_at) if heard else proxy.since or None
                 identity = {"type": proxy.type, "mesh": proxy.mesh, "name": proxy.name}
                 changed.append(

@@ -95,7 +95,7 @@ class Judge:
 
     def proxy_status(self, proxy: ProxySummary) -> str:
         """Return a proxy's status in view of its problems."""
-        problems = self.of_proxy.get(ResourceKey(proxy.type, proxy.mesh, proxy.name), ())
+        problems = self.of_proxy.get(proxy.key, ())
         return _worsened(proxy.status, _health_of(problems))
 
     def call_health(

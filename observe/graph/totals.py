@@ -118,9 +118,7 @@ class Totals:
         reports = self._reports
         instances: dict[str, Values | None] = dict(self._received(services))
         for proxy in (member for service in services for member in self._directory.members(service)):
-            is_silent = not reports.is_past and reports.summary.is_silent(
-                (proxy.type, proxy.mesh, proxy.name)
-            )
+            is_silent = not reports.is_past and reports.summary.is_silent(proxy.key)
             if is_silent or not reports.is_known(reporter_of(proxy)):
                 instances[proxy.name] = None
         return instances

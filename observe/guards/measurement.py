@@ -44,6 +44,7 @@ from observe.traffic.edges import (
     INBOUND,
     Edge,
     Query,
+    Source,
     Target,
     Values,
     added_up,
@@ -180,8 +181,7 @@ class Period:
     def _watched(self) -> Iterator[tuple[Call, Edge, Values]]:
         summary = self._summary
         for (source, target), values in chain(summary.outbounds(), summary.inbounds(), summary.handshakes()):
-            caller = ANY_CALLER if target.kind == INBOUND else source.name
-            call = Call(source.mesh, caller, NAMELESS.get(target.kind, self._name(target)))
+            call = _call_of(source, target)
             if self._canary and self._canary.service in map(self._name, values.serves):
                 # An inbound need not have the name of the MeshService that selects it.
                 call = call if is_within(self._scope, call) else call._replace(service=self._canary.service)
@@ -372,16 +372,13 @@ async def drained_since(traffic: Traffic, plan: GuardPlan, start: float) -> int:
     return sum(
         connections
         for source, target, connections, reported_at in count_drained(summary, end, window_s)
-        if reported_at > start
-        and is_within(
-            scope,
-            Call(
-                source.mesh,
-                ANY_CALLER if target.kind == INBOUND else source.name,
-                target.service.qualified_name,
-            ),
-        )
+        if reported_at > start and is_within(scope, _call_of(source, target))
     )
+
+
+def _call_of(source: Source, target: Target) -> Call:
+    caller = ANY_CALLER if target.kind == INBOUND else source.name
+    return Call(source.mesh, caller, NAMELESS.get(target.kind, target.service.qualified_name))
 
 
 def _named(problems: Mapping[str, str]) -> str:

@@ -145,7 +145,7 @@ class Routes:
     def _shifted(self, route: Resource, document: Json, share: int) -> Json | None:
         shifted, is_changed = copy.deepcopy(document), False
         for target, rule in _rules(shifted):
-            refs = _refs(rule) or self._implied(route, target, rule)
+            refs = _refs(rule) or self._implied(target, rule)
             is_own = route.labels.get(CANARY) == self._versions.service
             if divided := self._divided(route, refs, share, is_own=is_own, may_pin=_may_pin(rule)):
                 rule["default"]["backendRefs"], is_changed = divided, True
@@ -153,7 +153,7 @@ class Routes:
                 self._warn(route, "was redirected to another service by an earlier canary")
         return shifted if is_changed else None
 
-    def _implied(self, route: Resource, target: Json, rule: Json) -> list[Ref]:
+    def _implied(self, target: Json, rule: Json) -> list[Ref]:
         """The destination of a rule without backends, unless it redirects or is merged with a rule that has some."""
         redirects = any(
             "requestRedirect" in route_filter for route_filter in rule["default"].get("filters") or ()

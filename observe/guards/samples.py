@@ -109,8 +109,9 @@ def choose_baseline(windows: Sequence[Sample]) -> Baseline:
 
 
 def _seems_worse(one: Sample, other: Sample) -> bool:
-    found = comparison.compare_with_peers(_with_refusals(one), [_with_refusals(other)], limits.ALPHA_BASELINE)
-    return found.result is comparison.Result.WORSE
+    return comparison.compare_samples(
+        _with_refusals(one), _with_refusals(other), limits.ALPHA_BASELINE
+    ).is_worse
 
 
 def _with_refusals(sample: Sample) -> comparison.Sample:

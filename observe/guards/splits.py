@@ -20,12 +20,10 @@ from mesh.records.guards import Content
 from mesh.records.record import RECORD_KIND, resource_of
 from mesh.records.version_splits import VersionSplit, split_suffix
 from mesh.resource import CANARY, ResourceKey
-from mesh.transactions import require_unchanged
 from mesh.view import View
 from observe.guards import limits
 from observe.guards.routes import new_route
 from observe.guards.versions import instances_of, tags_of
-from raftstore.types import Delete, Key
 
 
 def split_content(split: VersionSplit, control_plane: ControlPlane) -> Content:
@@ -96,7 +94,7 @@ class Expiry:
         self._idle_since[key] = idle_since
         if now < idle_since + limits.SPLIT_IDLE_S:
             return now + limits.SPLIT_CHECK_S
-        return Writes((Delete(Key(*key)),), (require_unchanged(view, key),), "a version split has expired")
+        return Writes.of(view, {key: None}, "a version split has expired")
 
 
 CONTROLLER: Controller[ResourceKey] = Controller(

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from mesh.formats.durations import format_latency
 from mesh.kinds.proxies.pods import readable_name
 from mesh.records.guards import Call
+from mesh.wording import some_of
 from observe.drains.counts import format_drained
 from observe.guards import limits
 from observe.guards.samples import Counted, gained_rate, reference_rate, to_counts, to_stored
@@ -104,9 +105,7 @@ class Verdict(NamedTuple):
         # Calls of which none is ever served, such as those without a route, need no verification.
         others = [found for found in others if found.before.calls or found.after.calls]
         if others:
-            message += f"; not verified: {_named(others[0])}"
-        if len(others) > 1:
-            message += f" and {len(others) - 1} more"
+            message += f"; not verified: {some_of(list(map(_named, others)), 1)}"
         return message
 
 

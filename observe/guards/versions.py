@@ -6,7 +6,8 @@ from typing import Any, Literal
 from cp.http_errors import Problem, not_valid
 from mesh.admission.labels import ControlPlane
 from mesh.errors import FieldError
-from mesh.kinds.services.meshservice import MeshService, Selector
+from mesh.kinds.base import required
+from mesh.kinds.services.meshservice import MESH_SERVICE, MeshService, Selector
 from mesh.proxies.readiness import closed_ports_in, takes_traffic
 from mesh.proxies.selection import dataplanes_of
 from mesh.proxies.unreachable import is_unreachable
@@ -215,10 +216,7 @@ class Versions:
     # --- finding the versions -------------------------------------------------------------------
 
     def _spec(self, name: str) -> MeshService:
-        stored = self._view.get("MeshService", self.mesh, name)
-        assert stored is not None
-        spec: MeshService = stored.spec
-        return spec
+        return required(MESH_SERVICE.get(self._view, self.mesh, name)).spec
 
     def _expect(self, field: str, name: str) -> None:
         if self.has_resources:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from mesh.wording import some_of
 from observe.tap.messages import (
     BURST_S,
     ENTRIES_PER_S,
@@ -121,9 +122,8 @@ class Session:
             and not (batches[zone].warnings or batches[zone].is_refused)
         ]
         if silent:
-            more = f" and {len(silent) - _NAMED_MAX} more" if len(silent) > _NAMED_MAX else ""
             warnings.append(
-                f"the requests of {', '.join(silent[:_NAMED_MAX])}{more} are missing: a proxy needs Envoy 1.38 or "
+                f"the requests of {some_of(silent, _NAMED_MAX)} are missing: a proxy needs Envoy 1.38 or "
                 "newer, and a restart after the upgrade of the control plane"
             )
         return warnings

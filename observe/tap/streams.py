@@ -18,10 +18,11 @@ from observe.tap.taps import Setting, Taps
 from xds.config_source import NodeInfo, StreamRefused, WatchToken
 from xds.envoy.messages.tap import MILLION, SHARE_KEY, STATUS_MAX_KEY, STATUS_MIN_KEY
 from xds.limits import FIRST_REQUEST_TIMEOUT_S, REQUEST_BYTES_MAX
-from xds.proto import duration, msg, pack_any, parse, serialize, struct
+from xds.proto import duration, msg, pack_any, serialize, struct
+from xds.protocol.requests import parse_request
 from xds.server.ads_server import Method
 from xds.server.grpc_call import Call
-from xds.server.quota import Quota, too_many
+from xds.server.quota import Quota
 from xds.server.stat_reports import NODE_HEADER, Authenticate, read_request
 from xds.types import RUNTIME
 
@@ -92,13 +93,9 @@ class TapStreams:
         return {RUNTIME_METHOD: self._serve_runtime, LOGS_METHOD: self._receive_entries}
 
     async def _serve_runtime(self, call: Call, on_admitted: Callable[[str], None]) -> None:
-        if self._quota.full(call.address):
-            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
-        self._quota.begin(call, call.address)
-        try:
-            node = NodeInfo(
-                _decoded(await read_request(call, REQUEST_BYTES_MAX, FIRST_REQUEST_TIMEOUT_S)).node.id
-            )
+        with self._quota.counting(call, call.address):
+            first = await read_request(call, REQUEST_BYTES_MAX, FIRST_REQUEST_TIMEOUT_S)
+            node = NodeInfo(parse_request(_REQUEST, first).node.id)
             await self._authenticate(node, call.headers)
             on_admitted(node.id)
             self._quota.admit(call, node.id)
@@ -106,12 +103,10 @@ class TapStreams:
                 self._taps.connect(node.id, switch := _Switch(call))
                 try:
                     while (data := await call.read(_ACKNOWLEDGEMENT_BYTES_MAX)) is not None:
-                        switch.receive(_decoded(data))
+                        switch.receive(parse_request(_REQUEST, data))
                         await asyncio.sleep(_ACKNOWLEDGEMENT_PAUSE_S)
                 finally:
                     self._taps.disconnect(node.id, switch)
-        finally:
-            self._quota.end(call)
 
     async def _receive_entries(self, call: Call, on_admitted: Callable[[str], None]) -> None:
         node = NodeInfo(call.headers.get(NODE_HEADER, ""))
@@ -124,13 +119,6 @@ class TapStreams:
         except DecodeError:
             raise StreamRefused("INVALID_ARGUMENT", "not an ExportLogsServiceRequest") from None
         call.finish(b"")
-
-
-def _decoded(data: bytes) -> Any:
-    try:
-        return parse(msg(_REQUEST), data)
-    except ValueError as error:
-        raise StreamRefused("INVALID_ARGUMENT", str(error)) from None
 
 
 def _field(message: bytes, number: int, *below: int) -> Iterator[bytes]:

@@ -1,6 +1,6 @@
 """Statistical comparisons of traffic, for problems, guards and canaries. Pure.
 
-Most functions compare one aspect: failures, statuses, latency or rates. `compare_with_peers` combines the first three.
+Most functions compare one aspect: failures, statuses, latency or rates. `compare_samples` combines the first three.
 
 All of them use one test: the one-sided likelihood-ratio test (G-test) with Yates's continuity correction. It is applied
 twice. Traffic is *worse* if it differs by significantly more than a margin. It is *no worse* if it differs by
@@ -190,25 +190,6 @@ def pool(samples: Iterable[Sample]) -> Sample:
     )
 
 
-class Comparison(NamedTuple):
-    """The differences between two samples. An aspect that does not apply, such as the latency of TCP, is no worse.
-
-    Attributes:
-        failures: The share of failed calls.
-        statuses: The share of the status that has most clearly become more common.
-        latency: The share of slow requests.
-    """
-
-    failures: Difference
-    statuses: Difference
-    latency: Difference
-
-    @property
-    def result(self) -> Result:
-        """Worse if any aspect is worse, and no worse only if all are."""
-        return worst(self).result
-
-
 NOT_APPLICABLE = Difference(Result.NO_WORSE)
 _RANKS = {result: rank for rank, result in enumerate(Result)}
 
@@ -226,16 +207,12 @@ def mildest(differences: Iterable[Difference]) -> Difference:
 # --- whole samples ------------------------------------------------------------------------
 
 
-def compare_with_peers(one: Sample, peers: Sequence[Sample], alpha: float = ALPHA) -> Comparison:
-    """Compare an instance with its siblings, or a version with the others. Their rates may differ by design."""
-    others = pool(peers)
-    # Each of the siblings gets its turn, and so has a chance of a false alarm.
-    alpha /= max(len(peers), 1)
-    return Comparison(
-        failures=compare_proportions(one.failed, others.failed, alpha=alpha),
-        statuses=compare_statuses(one, others, alpha=alpha),
-        latency=compare_latencies(one.buckets, others.buckets, alpha=alpha),
-    )
+def compare_samples(observed: Sample, reference: Sample, alpha: float = ALPHA) -> Difference:
+    """Return the worst of the differences in failures, statuses and latency. The rates may differ by design."""
+    failures = compare_proportions(observed.failed, reference.failed, alpha=alpha)
+    statuses = compare_statuses(observed, reference, alpha=alpha)
+    latency = compare_latencies(observed.buckets, reference.buckets, alpha=alpha)
+    return worst((failures, statuses, latency))
 
 
 # --- the aspects --------------------------------------------------------------------------

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from mesh.kinds.proxies.pods import readable_name
 from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
+from mesh.wording import some_of
 from observe.traffic.edges import timestamp
 from observe.traffic.names import source_of
 from observe.traffic.summary import Summary
@@ -60,9 +61,7 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
 
 def format_names(names: Iterable[str]) -> str:
     """Return the first names in order, and the number of the others."""
-    distinct = sorted(set(names))
-    more = len(distinct) - _NAMES_SHOWN
-    return ", ".join(distinct[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    return some_of(sorted(set(names)), _NAMES_SHOWN)
 
 
 def period(seconds: float) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 
 from cp.write.impact import Impact, Resources, may_end_calls
+from mesh.policy.binding import PERMISSION
 from mesh.resource import Resource, ResourceKey, is_binding
 from mesh.view import Change, View
 from observe.drains.announcements import Announcement, announce_drains, denying_proxies, predicted_drains
@@ -15,8 +16,6 @@ from observe.traffic.plaintext.needs import rejected_callers
 from observe.traffic.reachability import Reachability
 from observe.traffic.summary import Summary
 from raftmesh_api.traffic import PlaintextCaller
-
-_PERMISSION = "MeshTrafficPermission"
 
 
 class Effects:
@@ -66,11 +65,11 @@ class Effects:
 
     def links(self, seen: Summary) -> list[Edge]:
         """Return the calls between instances of one workload whose open connections would be closed."""
-        return closed_links(self.before, *self._resources, seen, self._zone)
+        return closed_links(self.before, *self._resources, seen)
 
     def drains(self, seen: Summary, meshes: Collection[str]) -> list[Announcement]:
         """Return the warnings about open connections in some meshes."""
-        return announce_drains(self.before, *self._resources, seen, meshes, self._zone)
+        return announce_drains(self.before, *self._resources, seen, meshes)
 
     def _drains_or_denies(self) -> bool:
         return drains_or_denies(self._views[0], *self._resources)
@@ -84,7 +83,7 @@ def drains_or_denies(view: View, before: Resources, after: Resources) -> bool:
 def is_harmless(view: View, changes: Sequence[Change]) -> bool:
     """Return whether changes are known to take nothing away, without deriving any configuration."""
     for key, new in changes:
-        if key.kind == _PERMISSION:
+        if key.kind == PERMISSION:
             if not _only_allows(view, key, new):
                 return False
         elif may_end_calls(key.kind) or is_likely_to_drain(view, key):
@@ -96,7 +95,7 @@ def _only_allows(view: View, key: ResourceKey, new: Resource | None) -> bool:
     """Return whether writing or deleting a permission does no more than allow further callers."""
     old = view.get(*key)
     # Beside permissions by tags, a caller must be allowed by both forms.
-    if any(other.spec.from_ for other in view.list(_PERMISSION, key.mesh)):
+    if any(other.spec.from_ for other in view.list(PERMISSION, key.mesh)):
         return False
     if new is not None and (new.spec.from_ or is_binding(new.labels)):
         return False

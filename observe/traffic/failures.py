@@ -4,6 +4,8 @@ from enum import StrEnum
 from http import HTTPStatus
 from typing import NamedTuple
 
+from xds.types import GRPC_STATUSES
+
 
 class Reason(StrEnum):
     """Why a call failed. The values are part of the API; docs/observability/traffic.md lists them."""
@@ -94,14 +96,14 @@ class Failure(NamedTuple):
     seen_by: str = CALLER
     via: str = ""
 
+    def without_places(self) -> Failure:
+        """Return a copy without the instance, version and addresses, which change with each deployment."""
+        peer = self.peer if self.peer.startswith("spiffe:") else ""
+        return self._replace(instance="", address="", version="", peer=peer)
+
 
 GRPC_ERRORS = frozenset({2, 4, 12, 13, 14, 15})
 """The gRPC statuses that OpenTelemetry counts as errors of a server."""
-GRPC_STATUSES = (
-    "OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS",
-    "PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED",
-    "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED",
-)  # fmt: skip
 
 # {at} is " at ADDRESS" or nothing; {server} is "the destination", or the zone proxy in front of it.
 _WORDING: dict[str, str] = {

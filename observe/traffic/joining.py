@@ -11,9 +11,9 @@ handshake has no identity, and explains only a caller from whom the destination 
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from observe.traffic.edges import INBOUND, ZONE_PROXIES, Edge, Shares, Target, Values, added_up
 from observe.traffic.failures import CALLER, DESTINATION, TIMEOUTS, Failure, Reason, is_cut
@@ -34,12 +34,6 @@ _DRAIN = Failure(Reason.DRAINED.value, seen_by=DESTINATION)
 _OF_LOAD_REPORT = Failure(Reason.UNKNOWN.value)
 _ROUNDING = 1e-9
 _KEPT = 10_000  # many callers have the same failures
-
-
-class Zone(Protocol):
-    """The traffic of one zone: a Summary."""
-
-    edges: dict[Edge, Values]
 
 
 class _End(NamedTuple):
@@ -73,9 +67,8 @@ def join_zone(edges: Mapping[Edge, Values]) -> None:
                 subset.failures = added_up(subset.failures)
 
 
-def join_ends(summaries: Iterable[Zone]) -> None:
+def join_ends(zones: Sequence[Mapping[Edge, Values]]) -> None:
     """Explain the calls of each zone by the inbounds and ingresses of the other zones, in place, once."""
-    zones = [summary.edges for summary in summaries]
     ends = [_ends(edges, (INBOUND, "ZoneIngress")) for edges in zones]
     for edges, own in zip(zones, ends, strict=True):
         others: dict[Target, list[_End]] = defaultdict(list)

@@ -13,6 +13,7 @@ from mesh import naming
 from mesh.admission.zone_naming import current_name
 from mesh.kinds.base import required
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.pods import is_of_headless, is_pod, name_in_zone
 from mesh.policy.matching.targetref import matched
 from mesh.proxies.coverage import has_mesh_ca
@@ -25,6 +26,7 @@ from mesh.view import View
 from observe.traffic import limits
 from observe.traffic.edges import INBOUND, TAGGED, Source, Target
 from observe.traffic.failures import Failure
+from raftstore.net.sockets import host_port
 from xds.engine import Query
 from xds.envoy.draft import stat_name
 from xds.envoy.resources.backends import shared_cluster_name
@@ -50,6 +52,12 @@ def source_of(dataplane: Resource[Dataplane]) -> Source | None:
         return None
     name = caller_name(dataplane)
     return Source(dataplane.mesh, name, "Service" if networking.gateway is None else "Gateway")
+
+
+def inbound_with(dataplane: Resource[Dataplane], port: int) -> Inbound | None:
+    """Return the first inbound of a Dataplane that has a port."""
+    inbounds = required(dataplane.spec.networking).inbound
+    return next((inbound for inbound in inbounds if inbound.port == port), None)
 
 
 def inbound_of(dataplane: Resource[Dataplane], source: Source, cluster: str, zone: str) -> Target | None:
@@ -89,10 +97,9 @@ def places_of(view: View, target: Target) -> Iterator[Place]:
 
 def version_of(dataplane: Resource[Dataplane], port: int) -> str:
     """Return the tag `version` of an inbound, or else that label of its proxy."""
-    tags = (
-        inbound.tags or {} for inbound in required(dataplane.spec.networking).inbound if inbound.port == port
-    )
-    return next(tags, {}).get("version") or dataplane.labels.get("version", "")
+    inbound = inbound_with(dataplane, port)
+    tags = (inbound and inbound.tags) or {}
+    return tags.get("version") or dataplane.labels.get("version", "")
 
 
 class Names:
@@ -163,14 +170,7 @@ class Names:
     ) -> Iterator[Target]:
         """Yield the destinations that lead to an inbound, as callers address them."""
         mesh, pairs = dataplane.mesh, {*dataplane.labels.items(), (DISPLAY_NAME, dataplane.name)}
-        inbound = next(
-            (
-                candidate
-                for candidate in required(dataplane.spec.networking).inbound
-                if candidate.port == port
-            ),
-            None,
-        )
+        inbound = inbound_with(dataplane, port)
         if inbound is None:
             return
         if inbound.service:
@@ -215,15 +215,13 @@ class Names:
         proxies = {}
         for proxy in (*self.list("ZoneIngress", ""), *self.list("ZoneEgress", "")):
             if (at := proxy.spec.networking) is not None:
-                proxies[_socket(at.address, at.port)] = proxy.kind, name_in_zone(proxy)
+                identity = proxy.kind, name_in_zone(proxy)
+                proxies[host_port(at.address, at.port)] = identity
                 if proxy.kind == "ZoneIngress":
-                    proxies[_socket(at.advertised_address, at.advertised_port)] = (
-                        proxy.kind,
-                        name_in_zone(proxy),
-                    )
+                    proxies[host_port(at.advertised_address, at.advertised_port)] = identity
         for mesh in self.list("Mesh", ""):
             for name, address, port in egresses(self, mesh.name, ""):
-                proxies[_socket(address, port)] = "ZoneEgress", name
+                proxies[host_port(address, port)] = "ZoneEgress", name
         return proxies
 
     def _resource(self, mesh: str, cluster: str) -> Target | None:
@@ -403,10 +401,6 @@ def _changed_names(names: Names, own_mesh: str) -> Iterator[tuple[str, str]]:
                     for unified in (False, True)
                 ]
         yield from ((stat_name(cluster), cluster) for cluster in clusters if stat_name(cluster) != cluster)
-
-
-def _socket(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 def _is_address(host: str) -> bool:

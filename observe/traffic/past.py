@@ -81,12 +81,12 @@ def join_series(summary: Summary) -> None:
         if detail.field == "failures"
     )
     for step in {step for rates in failures for step, rate in enumerate(rates) if rate}:
-        minutes = [Summary(0.0, 0.0, edges=_minute(zone, step)) for zone in zones]
+        minutes = [_minute(zone, step) for zone in zones]
         for minute in minutes:
-            join_zone(minute.edges)
+            join_zone(minute)
         join_ends(minutes)
         for zone, minute in zip(zones, minutes, strict=True):
-            for edge, values in minute.edges.items():
+            for edge, values in minute.items():
                 errors = zone.series[edge].error_rate
                 if values.error_rate and not errors:
                     errors += IDLE

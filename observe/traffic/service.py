@@ -12,7 +12,6 @@ import asyncio
 import contextlib
 import dataclasses
 import logging
-import os
 import sys
 import threading
 import time
@@ -109,11 +108,11 @@ class Traffic:
         """Read the saved calls, and begin to save."""
         if self._saves:
             self.histories.read()
-        for path in (
-            sorted(self._file.parent.glob("*.calls"))
-            if self._saves and os.access(self._file.parent, os.R_OK)
-            else ()
-        ):
+            self._read_calls()
+        background.keep("saving calls", self._maintain)
+
+    def _read_calls(self) -> None:
+        for path in sorted(self._file.parent.glob("*.calls")):
             try:
                 self.collector.merge(decode_part(path.read_bytes()))
                 self._has_restarted |= path == self._file
@@ -121,7 +120,6 @@ class Traffic:
                 log.warning(
                     "traffic: %s cannot be read, and its calls count as not observed: %s", path, error
                 )
-        background.keep("saving calls", self._maintain)
 
     async def summary(self, query: Query, within_s: float | None = None) -> Summary:
         """Return the summed traffic of all workers of all replicas. Its warnings name those that did not respond.

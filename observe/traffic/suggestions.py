@@ -15,6 +15,7 @@ from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import OWNER, SERVICE_NAME, is_pod, owner_name, readable_name, workload_name
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import fnv1a64, service_id
+from mesh.policy.binding import PERMISSION
 from mesh.proxies.identity import account_in
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
@@ -25,7 +26,6 @@ from observe.traffic.summary import Summary
 from raftmesh_base.json_types import Json
 from xds.envoy.explain.paths import Caller, Server
 
-PERMISSION = "MeshTrafficPermission"
 LOCKED_OUT = "all calls are denied now, so these permissions allow the calls that were attempted"
 
 

@@ -9,7 +9,7 @@ zones, with the names in their certificates, which the zone checks against the p
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from cp.runtime.settings.federation import zone_name
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.impact import Impacts
+from cp.write.review import Review
 from cp.zones.queries.sending import ZoneQueries, runs_kuma
 from kds.kuma.proxy_requests import CannotInspect
 from kds.rules.incoming import FromGlobal
@@ -94,15 +95,6 @@ class _Result(Struct):
     unverified: bool = False
 
 
-class ZoneFindings(NamedTuple):
-    """The sum of all zones' checks, with the fields of a `Review`."""
-
-    ended: list[dict[str, Any]]
-    drains: list[Announcement]
-    unchecked: list[str]
-    unverified: list[str]
-
-
 ENDED_CALLS = queries.Query("ended-calls", _Check, _Result)
 
 
@@ -116,8 +108,8 @@ async def ended_in_zones(
     changes: Sequence[Change],
     meshes: Collection[str],
     within_s: float | None = None,
-) -> ZoneFindings:
-    """Have the zones check a change on Global.
+) -> Review:
+    """Have the zones check a change on Global, and return the sum of their findings.
 
     Args:
         seen: Global's traffic summary.
@@ -171,7 +163,8 @@ async def ended_in_zones(
             if zone in relevant and not runs_kuma(view, zone) and not reason.endswith(DISABLED)
         ]
     drains = list(_drains_of(known, meshes))
-    return ZoneFindings([*_rejections_of(known, meshes), *ended], drains, list(failures.values()), unverified)
+    ended = [*_rejections_of(known, meshes), *ended]
+    return Review([], ended, unchecked=list(failures.values()), drains=drains, unverified=unverified)
 
 
 def _reasons_of(

@@ -91,7 +91,7 @@ def _query_for(query: Query, meshes: Collection[str]) -> Query:
 
 def add_zones(query: Query, zones: dict[str, Summary], unknown: Mapping[str, str], now: float) -> Summary:
     """Join the ends of calls between zones, in place, and add the zones up. Pure."""
-    join_ends(zones.values())
+    join_ends([summary.edges for summary in zones.values()])
     total = Summary(query.seen_after, now, zones=zones, unknown_zones=dict(unknown))
     total.warnings = [f"the traffic of zone {zone} is unknown: {reason}" for zone, reason in unknown.items()]
     for zone, summary in zones.items():

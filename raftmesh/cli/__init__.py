@@ -10,9 +10,11 @@ interpreter's teardown, so files must be closed explicitly.
 
 import atexit
 import contextlib
+import json
 import os
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NoReturn
 
 import click
@@ -21,7 +23,6 @@ from dp.errors import RunnerError
 from raftmesh.cli.command import Group, LazyCommands, report_usage_error
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.kuma.arguments import Refused, translate
-from raftmesh.cli.manual import recorded_help
 from raftmesh.cli.output import discard_output, filtered_output, report_os_error
 from raftmesh.client.errors import with_remedy
 from raftmesh_api.version import version as installed_version
@@ -98,15 +99,18 @@ SECTIONS = {
     },
 }
 COMMANDS = {name: place for section in SECTIONS.values() for name, place in section.items()}
+# `make reference` writes the summary of each command here, because some commands load the whole control plane.
+SUMMARIES_PATH = Path(__file__).parent / "manual" / "summaries.json"
 
 
 class _Root(Group):
     """`raftmesh` itself, whose help lists the commands in sections."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        summaries = json.loads(SUMMARIES_PATH.read_text())
         for title, names in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(f"{name:<10}", self.commands[name].short_help or "") for name in names])
+                formatter.write_dl([(f"{name:<10}", summaries[name]) for name in names])
 
 
 def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
@@ -181,11 +185,6 @@ def main(argv: Sequence[str] | None = None) -> int:
             return 1
 
 
-def root_context() -> click.Context:
-    """Return a context of the program that has parsed no arguments."""
-    return click.Context(root, info_name=PROGRAM, **root.context_settings)
-
-
 def _run_and_flush(argv: Sequence[str]) -> int:
     """Run a command, which has succeeded only once its output is written. Raises OSError."""
     try:
@@ -198,9 +197,6 @@ def _run_and_flush(argv: Sequence[str]) -> int:
 
 
 def _run(argv: Sequence[str]) -> int:
-    if list(argv) in ([], ["-h"], ["--help"]):
-        print(recorded_help.replay(root_context()))
-        return 0
     try:
         arguments, warnings = translate(argv, os.environ)
     except Refused as refused:

@@ -1,9 +1,10 @@
 """Connection flags and warning output, shared by the commands that call the API."""
 
+import contextlib
 import gc
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,7 @@ from raftmesh.client.contexts import (
     select_control_plane,
 )
 from raftmesh.client.discovery import Discovery, discovery_for
+from raftmesh.client.errors import ApiError
 from raftmesh.client.kinds import ResourceKind
 
 LOG_LEVELS = ("off", "info", "debug")
@@ -153,6 +155,16 @@ class TargetConnection(Connection):
 
 
 connection_options = pass_flags(Connection, "connection")
+
+
+@contextlib.contextmanager
+def unless_refused() -> Iterator[None]:
+    """Skip the rest of the block if this user may not read a part, or this control plane does not have it."""
+    try:
+        yield
+    except ApiError as error:
+        if error.status >= 500:
+            raise
 
 
 def served_kinds(body: Any) -> list[dict[str, Any]] | None:

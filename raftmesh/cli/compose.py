@@ -332,7 +332,7 @@ class ScenarioFlags:
                 raise ComposeError(f"{name}: {directory} is not a writable directory; choose another place")
 
     def settings(self, check: Sequence[str]) -> Settings:
-        """Return the commands and limits of the test."""
+        """Return the commands, scenarios and limits of the test."""
 
         def shell_command(script: str | None) -> Command | None:
             return (
@@ -352,11 +352,6 @@ class ScenarioFlags:
             excluded=self.excluded,
             optional=self.optional,
             is_serial=self.is_serial,
-        )
-
-    def plan(self) -> session.Plan:
-        """Return the choice of scenarios."""
-        return session.Plan(
             patterns=self.patterns,
             tests_control_plane=self.control_plane,
             base_image=self.base_image or DEFAULT_BASE,
@@ -415,7 +410,7 @@ def _test(check: Sequence[str], project: str, flags: ScenarioFlags, output: str)
         reports.write_reports(unfinished, flags.report_dir)
     _confirm_volumes(project, flags)
     with narration(output):
-        report = asyncio.run(session.run_test(project, flags.plan(), flags.settings(check)))
+        report = asyncio.run(session.run_test(project, flags.settings(check)))
     if flags.dry_run:
         verdict.conclude(report)
         return report

@@ -58,7 +58,7 @@ def complete_references(ctx: click.Context, param: click.Parameter, incomplete: 
     return [f"{kind_name}/{match}" for match in _names_to_complete(kind_name, ctx.params, name)]
 
 
-def complete_more(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+def _complete_more(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Complete a later argument of `TYPE NAME...` or `TYPE/NAME...`."""
     complete = complete_references if "/" in (ctx.params.get("kind_name") or "") else complete_names()
     return complete(ctx, param, incomplete)
@@ -68,6 +68,24 @@ def mesh_option(default: str = "default", help: str = "the name of the mesh") ->
     """Add -m as the parameter `mesh`."""
     completer = complete_names("mesh")
     return click.option("-m", "--mesh", default=default, metavar="MESH", help=help, shell_complete=completer)
+
+
+def kind_argument(metavar: str = "TYPE", **attributes: Any) -> Decorator:
+    """Add the argument `kind_name`, which `named_resource` and `named_keys` parse."""
+    attributes.setdefault("shell_complete", complete_references)
+    attributes.setdefault("help", "a kind, such as meshtimeout; or TYPE/NAME")
+    return click.argument("kind_name", metavar=metavar, **attributes)
+
+
+def name_argument(help: str = "the name of the resource") -> Decorator:
+    """Add the optional argument `name` after `kind_argument`."""
+    return click.argument("name", default="", shell_complete=complete_names(), help=help)
+
+
+def names_argument(help: str = "the names of resources (default: all)") -> Decorator:
+    """Add the arguments `names` after `kind_argument`."""
+    help += "; after TYPE/NAME, more of that form"
+    return click.argument("names", metavar="[NAME]...", nargs=-1, shell_complete=_complete_more, help=help)
 
 
 def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str) -> list[str]:
@@ -141,6 +159,11 @@ def describe_key(key: tuple[str, str, str], implied_mesh: str = "") -> str:
     """Return `MeshTimeout "slow" in mesh "default"`, without the mesh if it is the implied one."""
     kind, mesh, name = key
     return f'{kind} "{name}"' + ("" if mesh in ("", implied_mesh) else f' in mesh "{mesh}"')
+
+
+def qualified_name(kind: str, mesh: str, name: str) -> str:
+    """Return `MeshTimeout default/slow`, or `Zone east` for a resource without a mesh."""
+    return f"{kind} {mesh}/{name}" if mesh else f"{kind} {name}"
 
 
 def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:

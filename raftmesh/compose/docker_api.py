@@ -23,22 +23,19 @@ class Engine:
     """A Docker Engine API client, used as an async context manager."""
 
     def __init__(self, socket: Path = SOCKET) -> None:
-        self._connector = aiohttp.UnixConnector(str(socket))
-        self._session: aiohttp.ClientSession | None = None
+        timeout = aiohttp.ClientTimeout(total=CALL_S)
+        self._session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(socket)), timeout=timeout)
         self._version = ""
 
     async def __aenter__(self) -> Engine:
-        timeout = aiohttp.ClientTimeout(total=CALL_S)
-        self._session = aiohttp.ClientSession(connector=self._connector, timeout=timeout)
         try:
-            self._version = version_for(json.loads(await self._call("GET", "/version")))
+            self._version = version_for(json.loads(await self.call("GET", "/version")))
         except BaseException:
             await self._session.close()
             raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        assert self._session is not None
         await self._session.close()
 
     async def containers(self, labels: list[str]) -> list[dict[str, Any]]:
@@ -48,44 +45,29 @@ class Engine:
             labels: Label filters, such as "name=value".
         """
         query = {"all": "true", "filters": json.dumps({"label": labels})}
-        return list(json.loads(await self._call("GET", "/containers/json", query=query)))
+        return list(json.loads(await self.call("GET", "/containers/json", query=query)))
 
     async def inspect(self, container: str) -> dict[str, Any]:
-        return dict(json.loads(await self._call("GET", f"/containers/{container}/json")))
+        return dict(json.loads(await self.call("GET", f"/containers/{container}/json")))
 
     async def act(self, container: str, action: str, **query: str) -> None:
         """Act on a container: start, stop, kill, pause, unpause or restart."""
-        await self._call("POST", f"/containers/{container}/{action}", query=query)
-
-    async def create(self, name: str, body: dict[str, Any]) -> str:
-        """Create a container without starting it, and return its ID.
-
-        Args:
-            body: The container configuration, as in the Docker Engine API.
-        """
-        return str(json.loads(await self._call("POST", "/containers/create", body, {"name": name}))["Id"])
+        await self.call("POST", f"/containers/{container}/{action}", query=query)
 
     async def remove(self, container: str) -> None:
         """Remove a container, also a running one."""
-        await self._call("DELETE", f"/containers/{container}", query={"force": "true", "v": "true"})
-
-    async def said(self, container: str) -> str:
-        """Return the logs of a container that has a TTY."""
-        query = {"stdout": "true", "stderr": "true"}
-        return (await self._call("GET", f"/containers/{container}/logs", query=query)).decode(
-            errors="replace"
-        )
+        await self.call("DELETE", f"/containers/{container}", query={"force": "true", "v": "true"})
 
     async def logs(self, container: str, *, since_s: float, lines_max: int) -> list[str]:
         """Return the last lines of a container's log since a Unix time. Each begins with its time, as in RFC 3339."""
         query = {"stdout": "true", "stderr": "true", "timestamps": "true"}
         query |= {"since": f"{since_s:.3f}", "tail": str(lines_max)}
-        stream = await self._call("GET", f"/containers/{container}/logs", query=query)
+        stream = await self.call("GET", f"/containers/{container}/logs", query=query)
         return _without_frames(stream).decode(errors="replace").splitlines()
 
     async def disconnect(self, network: str, container: str) -> None:
         body = {"Container": container, "Force": True}
-        await self._call("POST", f"/networks/{network}/disconnect", body)
+        await self.call("POST", f"/networks/{network}/disconnect", body)
 
     async def connect(self, network: str, container: str, aliases: list[str], address: str = "") -> None:
         """Connect a container to a network, with these aliases.
@@ -95,14 +77,14 @@ class Engine:
         """
         fixed = {"IPAMConfig": {"IPv4Address": address}} if address else {}
         body = {"Container": container, "EndpointConfig": {"Aliases": aliases, **fixed}}
-        await self._call("POST", f"/networks/{network}/connect", body)
+        await self.call("POST", f"/networks/{network}/connect", body)
 
     async def run(self, container: str, command: list[str], user: str = "") -> str:
         """Run a command in a container, and return its output. Raises EngineError if it fails."""
         body = {"AttachStdout": True, "AttachStderr": True, "Tty": True, "Cmd": command, "User": user}
-        made = json.loads(await self._call("POST", f"/containers/{container}/exec", body))["Id"]
-        out = await self._call("POST", f"/exec/{made}/start", {"Detach": False, "Tty": True})
-        status = json.loads(await self._call("GET", f"/exec/{made}/json"))["ExitCode"]
+        made = json.loads(await self.call("POST", f"/containers/{container}/exec", body))["Id"]
+        out = await self.call("POST", f"/exec/{made}/start", {"Detach": False, "Tty": True})
+        status = json.loads(await self.call("GET", f"/exec/{made}/json"))["ExitCode"]
         text = out.decode(errors="replace").replace("\r\n", "\n")
         if status != 0:
             raise EngineError(f"{' '.join(command)} in {container}: status {status}: {text[-1000:]}")
@@ -111,18 +93,18 @@ class Engine:
     async def succeeds(self, container: str, command: list[str]) -> bool:
         """Run a command in a container without a terminal, and return whether its exit status is 0."""
         body = {"AttachStdout": True, "Cmd": command}
-        made = json.loads(await self._call("POST", f"/containers/{container}/exec", body))["Id"]
-        await self._call("POST", f"/exec/{made}/start", {"Detach": False})
-        return bool(json.loads(await self._call("GET", f"/exec/{made}/json"))["ExitCode"] == 0)
+        made = json.loads(await self.call("POST", f"/containers/{container}/exec", body))["Id"]
+        await self.call("POST", f"/exec/{made}/start", {"Detach": False})
+        return bool(json.loads(await self.call("GET", f"/exec/{made}/json"))["ExitCode"] == 0)
 
     async def network(self, name: str) -> dict[str, Any]:
         """Return the result of `docker network inspect`."""
-        return dict(json.loads(await self._call("GET", f"/networks/{name}")))
+        return dict(json.loads(await self.call("GET", f"/networks/{name}")))
 
-    async def _call(
+    async def call(
         self, method: str, path: str, body: object = None, query: dict[str, str] | None = None
     ) -> bytes:
-        assert self._session is not None
+        """Send a request to the engine, and return the body of its response. Raises EngineError."""
         url = f"http://docker{self._version}{path}"
         async with self._session.request(method, url, json=body, params=query) as response:
             answer = await response.read()

@@ -57,10 +57,7 @@ def set_up_mesh(pods: Sequence[Pod]) -> None:
     domains = _wait_for("the mesh's identity", lambda: _trust_domains(client))
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "mesh.yaml").write_text(yaml.safe_dump_all(services_and_permissions(pods, domains)))
-        # A sync is refused if a MeshService changes meanwhile, as its status does while proxies come and go.
-        _raftmesh(
-            "sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion", attempts=SYNC_ATTEMPTS
-        )
+        _sync(folder)
     for pod in pods:
         _issue_token(client, pod)
 
@@ -86,9 +83,11 @@ def _hand_over(path: Path, content: bytes, uid: int) -> None:
     os.chown(path.parent, uid, uid)
 
 
-def _raftmesh(*arguments: str, attempts: int = 1) -> None:
-    for _ in range(attempts):
-        status = subprocess.call(["raftmesh", *arguments])
+def _sync(folder: str) -> None:
+    command = ["raftmesh", "sync", folder, "--name", "compose", "--yes", "--allow-mass-deletion"]
+    # A sync is refused if a MeshService changes meanwhile, as its status does while proxies come and go.
+    for _ in range(SYNC_ATTEMPTS):
+        status = subprocess.call(command)
         if not status:
             return
     sys.exit(status)

@@ -8,13 +8,14 @@ from typing import Any
 
 import aiohttp
 
-from cp.net.api_client import FAILURES, ApiClient
 from raftmesh_api.headers import REQUEST_ID_HEADER
 from raftmesh_api.transport.local_token import find_token
-from raftmesh_api.transport.responses import ApiResponse
+from raftmesh_api.transport.responses import CONNECT_S, READ_BYTES, ApiResponse, check_size, decoded_body
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.05
+# Raised by every call if the replica cannot be reached, or its response is incomplete.
+FAILURES = (aiohttp.ClientError, TimeoutError)
 
 
 class ApiError(Exception):
@@ -25,19 +26,28 @@ class ApiError(Exception):
         self.status = status
 
 
+async def read_response(response: aiohttp.ClientResponse) -> ApiResponse:
+    """Read a whole response, whatever its status. Raises ResponseTooLarge."""
+    content = bytearray()
+    async for chunk in response.content.iter_chunked(READ_BYTES):
+        content += chunk
+        check_size(content)
+    return ApiResponse(response.status, decoded_body(content), response.headers)
+
+
 class Api:
     """One client for all replicas, with their local tokens; `replica` is a base URL. All raise ApiError."""
 
     def __init__(self, timeout_s: float = TIMEOUT_S) -> None:
-        self._client = ApiClient(timeout_s=timeout_s)
+        self._timeout = aiohttp.ClientTimeout(total=timeout_s, sock_connect=CONNECT_S)
         self._credentials: dict[str, dict[str, str]] = {}  # headers, by replica
 
     async def __aenter__(self) -> Api:
-        await self._client.__aenter__()
+        self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=self._timeout)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._client.close()
+        await self._session.close()
 
     async def _ask(
         self,
@@ -49,7 +59,8 @@ class Api:
     ) -> ApiResponse:
         async def send() -> ApiResponse:
             sent = {**self._credentials.get(replica, {}), **(headers or {})}
-            return await self._client.ask(method, replica + path, body=document, headers=sent)
+            async with self._session.request(method, replica + path, json=document, headers=sent) as response:
+                return await read_response(response)
 
         response = await send()
         if response.status == 401:  # the first request since the replica started
@@ -120,7 +131,8 @@ class Api:
 
     async def ready(self, replica: str) -> bool:
         try:
-            return (await self._client.ask("GET", replica + "/ready")).status == 200
+            async with self._session.get(replica + "/ready") as response:
+                return (await read_response(response)).status == 200
         except FAILURES:
             return False
 

@@ -46,14 +46,10 @@ def fixed_ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
     return ports
 
 
-def make_directory(directory: Path, *, keep: bool = False) -> None:
-    """Create an empty private directory for a demo mesh. Raises UpError.
-
-    Args:
-        keep: Keep the files of an earlier run.
-    """
+def make_directory(directory: Path) -> None:
+    """Create an empty private directory for a demo mesh. Raises UpError."""
     try:
-        if directory.exists() and not keep:
+        if directory.exists():
             shutil.rmtree(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # it contains the private key of a CA
         if directory.lstat().st_uid != os.geteuid() or directory.stat().st_uid != os.geteuid():
@@ -80,8 +76,8 @@ async def run_mesh_command(replica: Replica, *arguments: str, is_quiet: bool = F
 class LocalMesh:
     """The single-zone demo mesh. It creates the files and process objects, and the caller starts the processes."""
 
-    def __init__(self, directory: Path, *, ports: Sequence[int], keep: bool = False) -> None:
-        make_directory(directory, keep=keep)
+    def __init__(self, directory: Path, *, ports: Sequence[int]) -> None:
+        make_directory(directory)
         self.directory = directory
         free = iter(ports)
         self.cluster = Cluster(directory, [f"replica-{n + 1}" for n in range(3)], free)

@@ -53,6 +53,14 @@ async def until(
         await asyncio.sleep(POLL_S)
 
 
+def require_no_failures(traffic: Traffic) -> None:
+    """Raise ScenarioFailed if a request has failed."""
+    tally = traffic.tally
+    if tally.failed:
+        total = tally.ok + tally.failed
+        raise ScenarioFailed(f"{tally.failed} of {total} requests failed, the last: {tally.failures[-1]}")
+
+
 class Scenario:
     """The scripted single-zone demo: traffic, a route change, and the loss of the leader. It reports each result."""
 
@@ -69,14 +77,13 @@ class Scenario:
         survivor = await self._a_follower()
         index = await self._move_traffic("v1", through=survivor)
         await self._bring_back(victim, index)
-        if self._traffic.tally.failed:
-            raise ScenarioFailed(self._failures())
+        require_no_failures(self._traffic)
         self._say(f"no request failed: {self._traffic.tally.ok} ok, 0 failed")
         self._say(f"proxies that moved: {len(resent)}; resources re-sent to them: {sum(resent.values())}")
 
     async def _traffic_flows(self) -> None:
         async def both_versions() -> bool:
-            self._no_failures()
+            require_no_failures(self._traffic)
             return set(self._traffic.tally.versions_since(time.monotonic() - 1.0)) >= {"v1", "v2"}
 
         await until("requests reach both instances of backend", both_versions)
@@ -95,7 +102,7 @@ class Scenario:
 
         async def moved() -> bool:
             nonlocal others_last_seen
-            self._no_failures()
+            require_no_failures(self._traffic)
             seen = self._traffic.tally.recent
             for at, who in seen:
                 if at > others_last_seen and who != version:
@@ -133,7 +140,7 @@ class Scenario:
         started = time.monotonic()
 
         async def new_leader() -> bool:
-            self._no_failures()
+            require_no_failures(self._traffic)
             return await self._leader() not in (None, serving.name)
 
         await until("a new leader", new_leader)
@@ -148,7 +155,7 @@ class Scenario:
         """
 
         async def connected() -> bool:
-            self._no_failures()
+            require_no_failures(self._traffic)
             stream = await self._stream(proxy)
             return stream is not None and stream["subscribedTypes"] == types
 
@@ -170,7 +177,7 @@ class Scenario:
         await replica.process.start()
 
         async def caught_up() -> bool:
-            self._no_failures()
+            require_no_failures(self._traffic)
             try:
                 return bool((await self._api.get(replica.api, "/cluster"))["appliedIndex"] >= index)
             except ApiError, aiohttp.ClientError, TimeoutError:
@@ -204,11 +211,3 @@ class Scenario:
         if stream is None:
             raise ScenarioFailed(f"{proxy}: is not connected to any replica")
         return next(replica for replica in self._mesh.replicas if replica.name == stream["replica"])
-
-    def _no_failures(self) -> None:
-        if self._traffic.tally.failed:
-            raise ScenarioFailed(self._failures())
-
-    def _failures(self) -> str:
-        tally = self._traffic.tally
-        return f"{tally.failed} of {tally.ok + tally.failed} requests failed, the last: {tally.failures[-1]}"

@@ -13,8 +13,7 @@ from typing import Any
 
 import orjson
 
-from cp.net.api_client import FAILURES
-from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.client import FAILURES, Api, ApiError
 from raftmesh.demo.cluster import Cluster, Replica
 from raftmesh.demo.proxies import MESH
 

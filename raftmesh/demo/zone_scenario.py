@@ -7,11 +7,10 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from cp.net.api_client import FAILURES
-from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.client import FAILURES, Api, ApiError
 from raftmesh.demo.cluster import Cluster, Replica
 from raftmesh.demo.proxies import MESH
-from raftmesh.demo.scenario import ScenarioFailed, until
+from raftmesh.demo.scenario import ScenarioFailed, require_no_failures, until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zone_changes import POLICIES, Changes, deleted_resources, history
 from raftmesh.demo.zones import LocalZone, LocalZones
@@ -39,7 +38,7 @@ class ZoneScenario:
         await self._leaders_die_during_changes()
         await self._a_zone_misses_events(self._mesh.zones[-1])
         await self._nothing_is_wrong()
-        self._no_failures()
+        require_no_failures(self._traffic)
         self._say(f"no request between the zones failed: {self._traffic.tally.ok} ok, 0 failed")
 
     # --- steps ----------------------------------------------------------------------------
@@ -59,7 +58,7 @@ class ZoneScenario:
         }
         await self._api.put(first.cluster.replicas[0].api, LOCAL_PATH, policy)
         await asyncio.sleep(AWAY_S)
-        self._no_failures()
+        require_no_failures(self._traffic)
         count = self._traffic.tally.ok - before
         self._say(
             f"Global was killed: {count} requests between the zones continued, and {first.name} accepted a policy"
@@ -108,7 +107,7 @@ class ZoneScenario:
             await replica.process.kill()
         for _ in range(MISSED // POLICIES):
             await self._changes.write(POLICIES)
-        self._no_failures()
+        require_no_failures(self._traffic)
         for replica in zone.cluster.replicas:
             await replica.process.start()
         took_s = await self._took(f"{zone.name} has every change", self._have_all)
@@ -143,8 +142,11 @@ class ZoneScenario:
         """Wait for a condition, also while replicas do not answer. Raises ScenarioFailed if a request fails."""
 
         async def holds() -> bool:
-            self._no_failures()
-            return await _or_false(condition)
+            require_no_failures(self._traffic)
+            try:
+                return await condition()
+            except (ApiError, *FAILURES):
+                return False
 
         await until(what, holds)
 
@@ -157,12 +159,6 @@ class ZoneScenario:
         name = await self._api.leader([replica.api for replica in cluster.running_replicas()])
         return next((replica for replica in cluster.replicas if replica.name == name), cluster.replicas[0])
 
-    def _no_failures(self) -> None:
-        tally = self._traffic.tally
-        if tally.failed:
-            total = tally.ok + tally.failed
-            raise ScenarioFailed(f"{tally.failed} of {total} requests failed, the last: {tally.failures[-1]}")
-
 
 async def all_zones_connected(api: Api, mesh: LocalZones) -> bool:
     """Return whether Global says that all zones are connected."""
@@ -171,10 +167,3 @@ async def all_zones_connected(api: Api, mesh: LocalZones) -> bool:
         return False
     links = (await api.get(running[0].api, "/zone-links"))["items"]
     return {link["zone"] for link in links if link["connected"]} == {zone.name for zone in mesh.zones}
-
-
-async def _or_false(condition: Callable[[], Awaitable[bool]]) -> bool:
-    try:
-        return await condition()
-    except (ApiError, *FAILURES):
-        return False

@@ -1,4 +1,4 @@
-"""A response of our own HTTP API, and the limits of its clients (cp/net/api_client.py, raftmesh/client)."""
+"""A response of our own HTTP API, and the limits of its clients (raftmesh/client, raftmesh/demo/client.py)."""
 
 import ssl
 from collections.abc import Mapping

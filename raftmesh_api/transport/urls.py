@@ -8,9 +8,15 @@ def is_confidential(url: str) -> bool:
     """Return whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
     try:
         parts = urlsplit(url)
-        host = parts.hostname or ""
-        if parts.scheme == "http":
-            return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
-    return parts.scheme == "https" and bool(host)
+    host = parts.hostname or ""
+    return is_loopback(host) if parts.scheme == "http" else parts.scheme == "https" and bool(host)
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host name or address can only be reached from the same machine."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -8,12 +8,12 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from raftstore.consensus import entry_types
 from raftstore.consensus.core_clock import Running
-from raftstore.consensus.core_start import Hooks, align, voters_at_start
-from raftstore.consensus.core_start import SnapshotMeta as SnapshotMeta
-from raftstore.consensus.engine import CANDIDATE, FOLLOWER, LEADER, Engine, Message, PeerId, Wire
+from raftstore.consensus.core_start import Hooks, SnapshotMeta, align, voters_at_start
+from raftstore.consensus.engine import Engine, Message, PeerId, Wire
 from raftstore.consensus.entry_types import Change
-from raftstore.consensus.journal import Entry, Journal
 from raftstore.consensus.raft_config import RaftConfig
+from raftstore.log.entries import Entry
+from raftstore.log.wal import Wal
 
 
 class Core:
@@ -24,18 +24,17 @@ class Core:
         node_id: str,
         voters: Collection[str],
         *,
-        journal: Journal,
+        journal: Wal,
         hooks: Hooks,
         config: RaftConfig,
         clock: Callable[[], float],
         rng: random.Random,
-        observers: Collection[str] = (),
         snapshot: SnapshotMeta | None = None,
     ) -> None:
         self.node_id = node_id
         self.config = config
         self.rng = rng
-        self.observers = set(observers)
+        self.observers: set[str] = set()
         self._journal = journal
         self._hooks = hooks
         self._running = Running(clock)
@@ -284,9 +283,6 @@ class Core:
     def election_timeout_s(self) -> float:
         return self.rng.uniform(self.config.election_timeout_min_s, self.config.election_timeout_max_s)
 
-    def disk_full(self, reason: str) -> None:
-        self._hooks.disk_full(reason)
-
     def sendable(self) -> tuple[int, int]:
         return self.last_index, self.commit_index
 
@@ -351,7 +347,3 @@ class Core:
                 self._engine.remove_voter(peer)
                 if peer in self.observers and peer in self._wire.up:
                     self._wire.connected(peer, voter=False)
-        self._hooks.membership_changed()
-
-
-__all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "Core", "Message", "SnapshotMeta"]

@@ -10,8 +10,8 @@ from typing import Any
 
 from raftstore.consensus import entry_types
 from raftstore.consensus.entry_types import Change
-from raftstore.consensus.journal import Journal
 from raftstore.errors import Corrupt
+from raftstore.log.wal import Wal
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,16 +24,12 @@ class Hooks:
         commit_limit: Returns the last index that is durable on this node.
         apply: Takes a committed entry's index, term and payload (entry_types.py). It is called once per index, in
             order, and must not raise.
-        membership_changed: Is called when `Core.voters` has changed.
-        disk_full: Takes the reason why the term or vote could not be stored. No message may be sent until they are.
     """
 
     send: Callable[[str, dict[str, Any]], None]
     may_campaign: Callable[[], bool]
     commit_limit: Callable[[], int]
     apply: Callable[[int, int, bytes], None]
-    membership_changed: Callable[[], None]
-    disk_full: Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +41,7 @@ class SnapshotMeta:
     voters: tuple[str, ...]
 
 
-def align(journal: Journal, snapshot: SnapshotMeta | None) -> None:
+def align(journal: Wal, snapshot: SnapshotMeta | None) -> None:
     """Make the journal consistent with the snapshot: it either continues the snapshot, or is reset to start there.
 
     Raises Corrupt for a gap between the two. No crash causes one, because a snapshot is durable before the
@@ -75,7 +71,7 @@ def align(journal: Journal, snapshot: SnapshotMeta | None) -> None:
 
 
 def voters_at_start(
-    journal: Journal, snapshot: SnapshotMeta | None, configured: Collection[str]
+    journal: Wal, snapshot: SnapshotMeta | None, configured: Collection[str]
 ) -> Collection[str]:
     """Return the current voters: from the last change in the log, else from the snapshot, else as configured."""
     base = snapshot.index if snapshot else 0

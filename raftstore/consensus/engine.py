@@ -2,9 +2,9 @@
 
 pysyncobj supplies roles, elections, next and match indexes, batching and the commit rule.
 Journal, transport, clock, codec and apply are ours. This is the only
-module that imports it. MODULE_NAMES, OVERRIDDEN and ATTRIBUTES list each private name
-that we use, and the line that makes it necessary. The version is pinned
-exactly, and tests/unit/raftstore/consensus/test_engine.py fails with a readable message when a name has changed.
+module that imports it. The version is pinned exactly, because we use private names.
+tests/unit/raftstore/consensus/test_engine.py lists each of them with the line that makes it necessary, and fails
+with a readable message when one has changed.
 
 pysyncobj uses the clock of the core that is running (core_clock.py): call Engine and Wire only
 within its `Running`.
@@ -13,7 +13,6 @@ within its `Running`.
 import _socket
 import socket
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, Protocol
 
@@ -26,10 +25,10 @@ from pysyncobj.version import VERSION
 from raftstore.consensus import entry_types
 from raftstore.consensus.core_clock import now
 from raftstore.consensus.entry_types import Change
-from raftstore.consensus.journal import Entry, Journal
 from raftstore.consensus.raft_config import RaftConfig
-from raftstore.errors import DiskFull
 from raftstore.limits import BATCH_BYTES_MAX, KIB
+from raftstore.log.entries import Entry
+from raftstore.log.wal import Wal
 
 # pysyncobj installs a replacement for Windows on all systems, which only raises TypeError.
 socket.inet_ntop = _socket.inet_ntop
@@ -51,60 +50,6 @@ FOLLOWER, CANDIDATE, LEADER = "follower", "candidate", "leader"
 _ROLES = (FOLLOWER, CANDIDATE, LEADER)
 
 
-@dataclass(frozen=True, slots=True)
-class PrivateName:
-    """A name of pysyncobj that we use although it is not public."""
-
-    name: str  # as written in pysyncobj/syncobj.py
-    line: int  # the line of 0.3.17 that makes it necessary
-    why: str
-
-
-# Names of the module.
-MODULE_NAMES = (
-    PrivateName("pickle", 27, "commands are unpickled, which can execute code: replaced by a msgpack codec"),
-    PrivateName("createJournal", 41, "the only way to pass our own journal"),
-    PrivateName("monotonicTime", 46, "the clock: replaced by that of the running core"),
-)
-# Methods that we override.
-OVERRIDDEN = (
-    PrivateName("__connectedToAnyone", 635, "called just before an election: the place for pre-vote"),
-    PrivateName("__generateRaftTimeout", 636, "uses the global random generator: must be seeded per node"),
-    PrivateName("__setCurrentTerm", 921, "a full disk must not interrupt a change of role"),
-    PrivateName(
-        "__applyLogEntries",
-        688,
-        "applies twice when a callback raises (714-729); a commit must obey durability",
-    ),
-    PrivateName("_checkCommandsToApply", 699, "last step of a tick: send new entries at once, as one batch"),
-    PrivateName("__doChangeCluster", 1013, "a change must name the whole membership, not a difference"),
-    PrivateName("__getCurrentLogIndex", 1132, "reads the last entry to get its index"),
-    PrivateName("__getPrevLogIndexTerm", 1138, "reads an entry to get its term"),
-    PrivateName("__getEntries", 1272, "copies the whole tail for each batch"),
-    PrivateName(
-        "__sendAppendEntries", 1251, "to know what was sent; busy-loops for peers that need a snapshot"
-    ),
-    PrivateName("__tryLogCompaction", 1421, "replaced by our own compaction"),
-)
-# Attributes of an instance that we read or write.
-ATTRIBUTES = (
-    PrivateName("_poller", 205, "opens sockets of its own: not wanted"),
-    PrivateName("__serializer", 198, "snapshots are transferred separately, never as pickles in messages"),
-    PrivateName("__connectedNodes", 154, "to skip, for one send, peers that need a snapshot or are busy"),
-    PrivateName("__raftState", 157, "the role; the public API only tells whether it leads"),
-    PrivateName("__raftElectionDeadline", 162, "to set one timer, and to start an election in tests"),
-    PrivateName("__raftCommitIndex", 176, "a leader's commit waits for its own disk"),
-    PrivateName("__raftLastApplied", 177, "a snapshot starts above 1; each entry is applied once"),
-    PrivateName("__raftNextIndex", 178, "an acknowledgement of old entries must not rewind the pipeline"),
-    PrivateName(
-        "__raftMatchIndex", 180, "transfer and status; a follower that lost its disk matches nothing"
-    ),
-    PrivateName(
-        "__lastResponseTime", 179, "the quorum check counts arrivals, including those of old replies"
-    ),
-)
-
-
 class PeerId(str, BasePeerId):  # type: ignore[misc]  # pysyncobj has no types
     """A node's id in the type that pysyncobj expects. It is a `str`, because pysyncobj constantly looks peers up
     in dicts: a `str` is compared and hashed in C, and a plain `str` finds the same entry."""
@@ -117,7 +62,7 @@ class PeerId(str, BasePeerId):  # type: ignore[misc]  # pysyncobj has no types
 
 
 class _Codec:
-    """Replaces the module `pickle` inside pysyncobj.syncobj."""
+    """Replaces the module `pickle` inside pysyncobj.syncobj, because unpickling a command can execute code."""
 
     loads = staticmethod(entry_types.unpack)
     dumps = staticmethod(entry_types.pack)
@@ -193,8 +138,6 @@ class Owner(Protocol):
 
     def election_timeout_s(self) -> float: ...
 
-    def disk_full(self, reason: str) -> None: ...
-
     def hold_commit(self) -> None: ...
 
     def set_voters(self, ids: Iterable[str], /) -> None: ...
@@ -223,10 +166,10 @@ def _named(attribute: str) -> property:
 
 
 class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
-    """pysyncobj's state machine with OVERRIDDEN overridden, and readable names for its attributes."""
+    """pysyncobj's state machine with our overrides, and readable names for its attributes."""
 
     def __init__(
-        self, owner: Owner, peers: Iterable[str], config: RaftConfig, journal: Journal, wire: Wire
+        self, owner: Owner, peers: Iterable[str], config: RaftConfig, journal: Wal, wire: Wire
     ) -> None:
         self._owner = owner
         self._sent: tuple[int, int] = (0, 0)
@@ -303,34 +246,33 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """Send with the next step, even if there is nothing new."""
         self._sent = (0, 0)
 
-    # --- OVERRIDDEN ----------------------------------------------------------------------
+    # --- overrides -----------------------------------------------------------------------
 
     def _SyncObj__connectedToAnyone(self) -> bool:
+        """Run the pre-vote: pysyncobj calls this just before an election."""
         return self._owner.may_campaign()
 
     def _SyncObj__generateRaftTimeout(self) -> float:
+        """Use the node's seeded random generator instead of the global one."""
         return self._owner.election_timeout_s()
 
     def _SyncObj__setCurrentTerm(self, term: int, vote: str | None) -> None:
-        """Store the term and vote, and report a full disk to the core instead of raising.
-
-        An exception would leave the engine between two roles, for example as leader of a term that it did not win. So
-        the change completes, and the node sends no messages instead.
-        """
+        """Store the term and vote, and forget the chunks that were sent in the former term."""
         self._chunks.clear()
-        try:
-            SyncObj._SyncObj__setCurrentTerm(self, term, vote)
-        except DiskFull as error:
-            self._owner.disk_full(str(error))
+        SyncObj._SyncObj__setCurrentTerm(self, term, vote)
 
     def _SyncObj__applyLogEntries(self) -> bool:
+        """Only limit the commit to durable entries. pysyncobj would apply twice if a callback raised."""
         self._owner.hold_commit()
         return False
 
     def _SyncObj__doChangeCluster(self, request: Sequence[Any], reverse: bool = False) -> bool:
+        """Set the whole membership that a change names, not a difference."""
         change = Change.from_wire(request)
         self._owner.set_voters(change.before if reverse else change.after)
         return True
+
+    # pysyncobj's own versions of the next three read or copy entries, which may be on disk.
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._owner.last_index
@@ -339,13 +281,13 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         term = self._owner.term_at(next_index - 1)
         return (None, None) if term is None else (next_index - 1, term)
 
-    def _SyncObj__tryLogCompaction(self) -> None:
-        """Disable pysyncobj's log compaction, which raftstore/replica/snapshots/compaction.py replaces."""
-
     def _SyncObj__getEntries(
         self, start: int | None, count: int | None = None, max_bytes: int | None = None
     ) -> Sequence[Entry]:
         return self._owner.entries_from(start, count, max_bytes is not None)
+
+    def _SyncObj__tryLogCompaction(self) -> None:
+        """Disable pysyncobj's log compaction, which raftstore/replica/snapshots/compaction.py replaces."""
 
     def _SyncObj__sendAppendEntries(self) -> None:
         """Replicate entries with flow control, and send only heartbeats to peers that must not get entries now.
@@ -391,6 +333,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return bool(self.match_indexes.get(node, 0) < end < self.next_indexes.get(node, 0))
 
     def _checkCommandsToApply(self) -> None:
+        """Send new entries at once, as one batch. This is the last step of a tick."""
         if not self._isLeader():
             return
         done = [node for node in self._chunks if not self._is_busy(node)]
@@ -400,7 +343,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._SyncObj__sendAppendEntries()
 
 
-def _conf(config: RaftConfig, journal: Journal) -> SyncObjConf:
+def _conf(config: RaftConfig, journal: Wal) -> SyncObjConf:
     """pysyncobj's settings, with all its own background activity disabled."""
     return SyncObjConf(
         autoTick=False,

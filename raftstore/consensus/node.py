@@ -22,16 +22,16 @@ from enum import StrEnum
 from typing import Protocol
 
 from raftstore.consensus import entry_types
-from raftstore.consensus.core import CANDIDATE, FOLLOWER, LEADER, Core
+from raftstore.consensus.core import Core
 from raftstore.consensus.core_start import Hooks, SnapshotMeta
 from raftstore.consensus.entry_types import Change
 from raftstore.consensus.filters.context import Context
 from raftstore.consensus.filters.message_filter import MessageFilter
 from raftstore.consensus.filters.messages import BadMessage, Message
 from raftstore.consensus.filters.read_index import OnRead
-from raftstore.consensus.journal import Journal
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.limits import BATCH_BYTES_MAX
+from raftstore.log.wal import Wal
 
 # Proposals that are not applied yet. Each may be a batch of a thousand transactions.
 PROPOSALS_WAITING_MAX = 10_000
@@ -97,13 +97,11 @@ class Node:
 
     Args:
         voters: The initial voters. Once the log or the snapshot names voters, those take precedence.
-        observers: The replicas that receive the log without a vote.
         snapshot: The position of the state machine's initial state, or None if that is empty.
 
     Attributes:
         on_role: Is called with the role, leader and term when any of them changes.
         on_applied: Is called with the applied index, also for no-ops and membership changes.
-        on_membership: Is called with the sorted voter IDs, as soon as a change is in the log.
         on_snapshot_needed: Is called on the leader with each heartbeat to a peer whose next entry is compacted.
     """
 
@@ -114,12 +112,11 @@ class Node:
         node_id: str,
         voters: Sequence[str],
         *,
-        journal: Journal,
+        journal: Wal,
         machine: Machine,
         config: RaftConfig,
         clock: Callable[[], float],
         rng: random.Random,
-        observers: Sequence[str] = (),
         snapshot: SnapshotMeta | None = None,
     ) -> None:
         """Create the Raft core and its message filter from the journal and the snapshot."""
@@ -135,7 +132,6 @@ class Node:
         self.read_only_reason = ""
         self.on_role: Callable[[str, str | None, int], None] = _ignore
         self.on_applied: Callable[[int], None] = _ignore
-        self.on_membership: Callable[[Sequence[str]], None] = _ignore
         self.on_snapshot_needed: Callable[[str], None] = _ignore
         self._core = Core(
             node_id,
@@ -146,13 +142,10 @@ class Node:
                 may_campaign=self._may_campaign,
                 commit_limit=self._commit_limit,
                 apply=self._apply,
-                membership_changed=self._membership_changed,
-                disk_full=self.pause_writes,
             ),
             config=config,
             clock=clock,
             rng=rng,
-            observers=observers,
             snapshot=snapshot,
         )
         context = Context(
@@ -479,9 +472,6 @@ class Node:
                 ProposeResult(fate, index, proposal.term, applied if fate is Fate.APPLIED else None)
             )
 
-    def _membership_changed(self) -> None:
-        self.on_membership(self.voters)
-
     def _advance_transfer(self) -> None:
         transfer = self._transfer
         if transfer is None:
@@ -522,6 +512,3 @@ class Node:
         for index in indexes:
             proposal = self._proposals.pop(index)
             proposal.on_done(ProposeResult(Fate.UNKNOWN, index, proposal.term))
-
-
-__all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "Fate", "Machine", "Node", "ProposeResult", "SnapshotMeta"]

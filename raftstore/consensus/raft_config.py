@@ -1,4 +1,4 @@
-"""The timeouts and sizes that Raft uses, validated when they are created."""
+"""The timeouts and sizes that Raft uses."""
 
 from dataclasses import dataclass
 
@@ -15,7 +15,8 @@ class RaftConfig:
         election_timeout_min_s: The lower bound of the random election timeout. For this long after hearing a leader, a
             follower also ignores vote requests (leader stickiness).
         election_timeout_max_s: The upper bound, after which a leader without a quorum also steps down. If it did so
-            earlier, a stalled event loop would cause an election.
+            earlier, a stalled event loop would cause an election. It is at least 1.5 times the lower one, or
+            candidates compete with each other.
         heartbeat_s: The retry interval, and the lower bound of `idle_heartbeat_s`. Three must fit into the minimum
             election timeout, so that one lost message causes no election.
         append_batch_bytes: The total size of the entries in one message. A larger entry is sent alone.
@@ -37,30 +38,3 @@ class RaftConfig:
         """The interval of an idle leader's messages: IDLE_HEARTBEAT_S if five fit into the minimum timeout."""
         fits = self.election_timeout_min_s >= 5 * IDLE_HEARTBEAT_S
         return max(self.heartbeat_s, IDLE_HEARTBEAT_S if fits else 0.0)
-
-    def __post_init__(self) -> None:
-        _require(self.heartbeat_s > 0, "heartbeat_s", self.heartbeat_s, "must be greater than 0")
-        _require(
-            self.election_timeout_min_s >= 3 * self.heartbeat_s,
-            "election_timeout_min_s",
-            self.election_timeout_min_s,
-            f"must be at least three heartbeats ({3 * self.heartbeat_s:g} s)",
-        )
-        _require(
-            self.election_timeout_max_s >= 1.5 * self.election_timeout_min_s,
-            "election_timeout_max_s",
-            self.election_timeout_max_s,
-            f"must be at least 1.5 times the minimum ({1.5 * self.election_timeout_min_s:g} s), "
-            "or candidates compete with each other",
-        )
-        _require(
-            self.append_batch_bytes >= 4 * KIB, "append_batch_bytes", self.append_batch_bytes, "is too small"
-        )
-        for name in ("apply_batch", "apply_batch_bytes"):
-            _require(getattr(self, name) >= 1, name, getattr(self, name), "must be at least 1")
-        _require(self.read_timeout_s > 0, "read_timeout_s", self.read_timeout_s, "must be greater than 0")
-
-
-def _require(holds: bool, field: str, value: float, why: str) -> None:
-    if not holds:
-        raise ValueError(f"RaftConfig.{field} = {value:g}: {why}")

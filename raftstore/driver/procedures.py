@@ -156,6 +156,12 @@ class Procedures:
     def pace(self, share: float) -> Pace:
         return Pace(self._driver.effort, share)
 
+    async def run_paced(self, pace: Pace, steps: Iterable[object]) -> None:
+        """Run all steps of a long computation, with the pauses that `pace` asks for."""
+        for _ in pace.timed(steps):
+            if pause_s := pace.pause_s():
+                await self.sleep(pause_s)
+
     def _ended(self, procedure: Procedure, result: object) -> None:
         on_done = self._running.pop(procedure, None)
         if isinstance(result, BaseException) and not isinstance(result, StoreError):

@@ -21,8 +21,9 @@ import json
 import logging
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -105,7 +106,8 @@ class DataDir:
         (self.path / _DUPLICATE).unlink(missing_ok=True)
         if not any(self.wal_path.iterdir()) and not any(self.snapshot_path.iterdir()):
             return None
-        aside = next(p for p in _numbered(self.path / "set-aside") if not p.exists())
+        numbered = (self.path / f"set-aside-{number}" for number in count(1))
+        aside = next(path for path in numbered if not path.exists())
         aside.mkdir(mode=0o700)
         for source in (self.wal_path, self.snapshot_path):
             source.rename(aside / source.name)
@@ -178,10 +180,8 @@ class DataDir:
     def remember_addresses(self, known: Mapping[str, str]) -> None:
         """Write the cache of replica addresses. A failure, for example on a full disk, is only logged."""
         file = self.path / _ADDRESSES
-        temporary = file.with_suffix(".tmp")
         try:
-            temporary.write_text(json.dumps(known, indent=2))
-            temporary.rename(file)
+            write_private(file, json.dumps(known, indent=2).encode(), mode=0o644, durable=False)
         except OSError as error:
             log.warning("%s cannot be written: %s", file, error.strerror or error)
 
@@ -307,18 +307,5 @@ def _take_lock(path: Path) -> int:
 
 
 def _write_meta(path: Path, meta: Meta) -> None:
-    temporary = path / (_META + ".tmp")
-    with temporary.open("w") as file:
-        json.dump(asdict(meta), file, indent=2)
-        file.write("\n")
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.rename(path / _META)
-    sync_dir(path)
-
-
-def _numbered(path: Path) -> Iterator[Path]:
-    number = 1
-    while True:
-        yield path.with_name(f"{path.name}-{number}")
-        number += 1
+    content = json.dumps(asdict(meta), indent=2) + "\n"
+    write_private(path / _META, content.encode(), mode=0o644)

@@ -30,16 +30,6 @@ SAMPLES_MAX = 9
 SAMPLE_AGE_S_MAX = 900.0
 
 
-class ReplicaWal(Wal):
-    """The log of a running replica: setCurrentTerm returns before term and vote are durable.
-
-    Check `hard_state_durable` before sending a message.
-    """
-
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self.note_hard_state(term, votedForNodeId)
-
-
 class GroupCommit:
     """Writes a WAL's pending records in a background thread, with one fdatasync per batch.
 

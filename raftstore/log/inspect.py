@@ -4,6 +4,7 @@ Neither function takes the data directory's lock or changes anything.
 """
 
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -51,11 +52,8 @@ class Line:
 
 def verify(path: Path | str) -> Report:
     """Check every record of the log in directory `path`. Raises Corrupt, OSError."""
-    disk = RealDisk(path)
-    try:
+    with closing(RealDisk(path)) as disk:
         state = recover(disk)
-    finally:
-        disk.close()
     log = state.log
     return Report(
         segments=len(state.segments),
@@ -72,12 +70,9 @@ def verify(path: Path | str) -> Report:
 
 def dump(path: Path | str) -> Iterator[Line]:
     """Every record in the order of the disk, up to the first damaged one. Raises Corrupt there."""
-    disk = RealDisk(path)
-    try:
+    with closing(RealDisk(path)) as disk:
         for name in segment_names(disk):
             yield from _dump_segment(name, disk.read(name))
-    finally:
-        disk.close()
 
 
 def _dump_segment(name: str, data: bytes) -> Iterator[Line]:

@@ -14,10 +14,8 @@ disk, and so are all entries up to `durable_index`. An entry is acknowledged, by
 only if it is not above that.
 
 Hard state (term and vote) must be durable before a message that contains it is sent
-(Raft, figure 2): `setCurrentTerm` flushes; a caller that holds its messages back until then
-uses `note_hard_state`, which leaves the write to the next batch. When the disk is full it raises
-DiskFull, memory and buffer keep the change, and `hard_state_durable` is False until a later
-write succeeds: until then no message may be sent.
+(Raft, figure 2). `setCurrentTerm` leaves the write to the next batch, so `hard_state_durable`
+is False until that is written, also while the disk is full: until then no message may be sent.
 
 A segment that a snapshot has made obsolete is kept for reuse (`wipe`): overwriting allocated blocks
 takes half the time of growing a file, because no metadata has to reach the disk. The file is
@@ -38,7 +36,7 @@ import threading
 from bisect import bisect_right
 from collections import deque
 from dataclasses import dataclass
-from typing import overload
+from typing import Self, overload
 
 from raftstore.errors import DiskFailed, DiskFull, StoreError
 from raftstore.limits import MIB, WAL_SEGMENT_BYTES, WAL_SPARES
@@ -110,7 +108,7 @@ class Wal:
     @classmethod
     def open(
         cls, disk: Disk, *, cluster_id: str, node_id: str, segment_bytes: int = WAL_SEGMENT_BYTES
-    ) -> Wal:
+    ) -> Self:
         """Recover the log from `disk`, and remove a torn tail. Blocks.
 
         Raises Corrupt, WrongDataDir, DiskFull, DiskFailed.
@@ -258,16 +256,7 @@ class Wal:
         """
         return max(1, min(self._commit, self.last_index))
 
-    def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Store the term and vote, and block until they are durable. Raises DiskFull or DiskFailed.
-
-        After DiskFull, the change stays buffered, and no message may be sent until `hard_state_durable`.
-        """
-        self.note_hard_state(term, votedForNodeId)
-        if not self.hard_state_durable:
-            self.flush()
-
-    def note_hard_state(self, term: int, vote: str | None) -> None:
+    def setCurrentTerm(self, term: int, vote: str | None) -> None:
         """Record term and vote with the next batch; no message may be sent before (`hard_state_durable`)."""
         if (term, vote) != (self._term, self._vote):
             self._term, self._vote = term, vote
@@ -282,9 +271,6 @@ class Wal:
 
     def onOneSecondTimer(self) -> None:
         """Ignore pysyncobj's periodic timer, because the driver schedules the writes."""
-
-    def _destroy(self) -> None:
-        self.close()
 
     # --- group commit -----------------------------------------------------------------
 

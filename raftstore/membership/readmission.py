@@ -1,4 +1,4 @@
-"""Readmits a replica that lost its disk (`recover_from_peers`), without violating its earlier votes.
+"""Readmits a replica that lost its disk (`--recover-from-peers`), without violating its earlier votes.
 
 It no longer knows its votes and the entries that it acknowledged. If it simply
 started empty, it could vote twice in a term, or help to elect a leader that lacks an entry

@@ -4,8 +4,9 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Self
 
+from raftstore import build
 from raftstore.codec import check_txn
 from raftstore.driver.asyncio_driver import AsyncioDriver
 from raftstore.driver.interface import Lane, Links, NoLinks
@@ -13,9 +14,8 @@ from raftstore.driver.procedures import Steps
 from raftstore.errors import StoreError, Unavailable
 from raftstore.net.frames import Value
 from raftstore.net.transport import Transport
-from raftstore.port import Checksum, Status
+from raftstore.port import Checksum, Member, Status
 from raftstore.replica.core import ReplicaCore
-from raftstore.replica.operators import Operators
 from raftstore.replica.queries import Queries
 from raftstore.replica.startup import Opened, open_replica
 from raftstore.replica.versions import Versions
@@ -34,13 +34,12 @@ class Replica:
 
     Attributes:
         failed: A future that receives the error which stopped the replica.
-        admin: The administrative operations.
     """
 
     core_type = ReplicaCore
 
     @classmethod
-    async def start(cls, config: StoreConfig) -> Replica:
+    async def start(cls, config: StoreConfig) -> Self:
         """Open the data directory, listen, and join the cluster. Does not wait for a leader.
 
         Raises BadCertificate, AddressInUse, DataDirInUse, WrongDataDir, Corrupt, DiskFull.
@@ -71,7 +70,6 @@ class Replica:
         self._versions = Versions(opened.directory, self.transport)
         self._versions.follow(self.core.machine.state)
         self.core.on_state = self._versions.follow
-        self.admin = Operators(self.core.admin, self.run)
         self.queries = Queries(self.id, self.transport)
         self._subscriptions = Subscriptions(self.core.feed)
         # The core handles all events of the transport.
@@ -118,17 +116,11 @@ class Replica:
 
     async def status(self) -> Status:
         """Return this replica's Raft status, with the members' versions, connection failures and duplicates."""
-        status = self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
-        if self.transport is None:
-            return status
-        transport = self.transport
-        members = tuple(
-            replace(
-                member, duplicate=transport.duplicate_of(member.id), failure=transport.failure_of(member.id)
-            )
-            for member in status.members
+        status = self.core.status_reporter.status(self._driver.clock())
+        members = tuple(map(self._completed, status.members))
+        return replace(
+            status, members=members, non_members=self.transport.non_members() if self.transport else ()
         )
-        return replace(status, members=members, non_members=transport.non_members())
 
     async def run[T](self, steps: Steps[T]) -> T:
         """Run one of the core's coroutines from asyncio, and return its result.
@@ -164,6 +156,16 @@ class Replica:
         await self._opened.close()
 
     # --- private ---------------------------------------------------------------------------
+
+    def _completed(self, member: Member) -> Member:
+        """Add a member's build, and what the transport knows of its connection."""
+        if (transport := self.transport) is not None:
+            release, version = transport.build_of(member.id)
+            duplicate, failure = transport.duplicate_of(member.id), transport.failure_of(member.id)
+            member = replace(member, release=release, version=version, duplicate=duplicate, failure=failure)
+        return (
+            replace(member, release=build.RELEASE, version=build.VERSION) if member.id == self.id else member
+        )
 
     def _ended(self, error: BaseException) -> None:
         self._opened.record_failure(error)

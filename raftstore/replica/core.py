@@ -135,7 +135,7 @@ class ReplicaCore:
         )
         node.on_applied = self._applied
         node.on_role = self._role_changed
-        node.on_snapshot_needed = lambda peer: self.transfers.needed(peer)
+        node.on_snapshot_needed = lambda peer: self.transfers.sender.needed(peer)
         return node
 
     def _make_members(self) -> None:
@@ -160,7 +160,7 @@ class ReplicaCore:
         )
         self.quorum_log = QuorumLog(node.has_quorum, self.status_reporter.why_no_leader)
         self.compactor = self.compactor_type(
-            self.config, storage, node, driver, procedures, held=lambda: self.transfers.held()
+            self.config, storage, node, driver, procedures, held=lambda: self.transfers.sender.held()
         )
         self.purging = Purging(self.id, storage, self.compactor, self.requests, procedures)
         self.admin = Admin(

@@ -7,6 +7,7 @@
 
 import os
 from collections.abc import Iterable
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -153,17 +154,13 @@ def start_from(directory: DataDir, header: Header, state: State, *, term: int) -
         term: The log's minimum term. It is raised to the snapshot's, so that no new entry has an older term.
     """
     directory.require(version_of(state))
-    disk = RealDisk(directory.snapshot_path)
-    try:
+    with closing(RealDisk(directory.snapshot_path)) as disk:
         save(disk, header, state)
-    finally:
-        disk.close()
     meta = directory.meta
-    wal = Wal.open(RealDisk(directory.wal_path), cluster_id=meta.cluster_id, node_id=meta.node_id)
-    try:
+    with closing(
+        Wal.open(RealDisk(directory.wal_path), cluster_id=meta.cluster_id, node_id=meta.node_id)
+    ) as wal:
         wal.setCurrentTerm(max(term, header.term), None)
-    finally:
-        wal.close()
 
 
 # --- private ------------------------------------------------------------------------------------
@@ -172,12 +169,9 @@ def start_from(directory: DataDir, header: Header, state: State, *, term: int) -
 def _snapshots(path: Path) -> Iterable[Snapshot]:
     if not path.is_dir():
         return
-    disk = RealDisk(path)
-    try:
+    with closing(RealDisk(path)) as disk:
         for name in snapshot_names(disk):
             yield load(disk, name)
-    finally:
-        disk.close()
 
 
 def _drop_unreadable_meta(path: Path) -> None:
@@ -213,8 +207,7 @@ def _replayed(path: Path) -> tuple[State, int]:
 
     Return the state and the current term.
     """
-    logs, snapshots = RealDisk(path / _WAL), RealDisk(path / _SNAPSHOTS)
-    try:
+    with closing(RealDisk(path / _WAL)) as logs, closing(RealDisk(path / _SNAPSHOTS)) as snapshots:
         snapshot, recovered = load_latest(snapshots), recover(logs)
         machine = StateMachine(snapshot.state) if snapshot else StateMachine()
         index, term = (snapshot.header.index, snapshot.header.term) if snapshot else (0, 0)
@@ -222,9 +215,6 @@ def _replayed(path: Path) -> tuple[State, int]:
             payload, index, term = recovered.log.entry(position)
             if payload[:1] == REGULAR:
                 machine.apply(index, term, payload[1:])
-    finally:
-        logs.close()
-        snapshots.close()
     return machine.state.at(index, term), recovered.term
 
 

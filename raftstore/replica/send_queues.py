@@ -13,18 +13,10 @@ repeated after half a heartbeat, no replica seems dead, and a lost message is re
 
 from collections import deque
 from collections.abc import Callable
-from typing import Protocol
 
 from raftstore import limits
 from raftstore.consensus.filters.messages import Message
-
-
-class Wire(Protocol):
-    """The part of a Transport that is used here."""
-
-    def send(self, peer: str, value: object) -> bool: ...
-
-    def backlog_bytes(self, peer: str) -> int: ...
+from raftstore.driver.interface import Links
 
 
 class Outbound:
@@ -34,8 +26,8 @@ class Outbound:
         quiet_s: For how many seconds an identical acknowledgement is not sent again.
     """
 
-    def __init__(self, wire: Wire, quiet_s: float, clock: Callable[[], float]) -> None:
-        self._wire = wire
+    def __init__(self, links: Links, quiet_s: float, clock: Callable[[], float]) -> None:
+        self._links = links
         self._quiet_s = quiet_s
         self._clock = clock
         self._queues: dict[str, deque[Message]] = {}
@@ -76,11 +68,11 @@ class Outbound:
         for peer, queue in self._queues.items():
             if not queue:
                 continue
-            room = limits.PEER_WINDOW_BYTES - self._wire.backlog_bytes(peer)
+            room = limits.PEER_WINDOW_BYTES - self._links.backlog_bytes(peer)
             while queue and room > 0:
                 message = queue.popleft()
                 room -= _weight(message)
-                if not self._wire.send(peer, message):
+                if not self._links.send(peer, message):
                     queue.clear()
 
 

@@ -3,17 +3,16 @@
 import asyncio
 import logging
 import os
-from collections.abc import Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 
-from raftstore.consensus.core import SnapshotMeta
+from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.driver.interface import Address
 from raftstore.errors import DiskFailed, WrongDataDir
 from raftstore.log import RealDisk
 from raftstore.log.data_directory import DataDir
-from raftstore.log.group_commit import ReplicaWal
 from raftstore.log.restoring import check_restored
+from raftstore.log.wal import Wal
 from raftstore.membership.addresses import is_anywhere
 from raftstore.membership.positions import RevertedOnlyVoter
 from raftstore.net.duplicates import DuplicateReplica
@@ -65,11 +64,7 @@ async def open_replica(config: StoreConfig) -> Opened:
     tls = load_tls(config.tls_dir, config.node_id) if config.tls_dir else None
     cluster_id = config.cluster_id or (tls.identity.cluster_id if tls else config.node_id)
     listen = parse_address("listen", config.listen)
-    return await _in_thread(lambda: _open_disk(config, cluster_id, tls, listen))
-
-
-async def _in_thread[T](work: Callable[[], T]) -> T:
-    return await asyncio.get_running_loop().run_in_executor(None, work)
+    return await asyncio.to_thread(_open_disk, config, cluster_id, tls, listen)
 
 
 def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Address) -> Opened:
@@ -77,12 +72,6 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
         try:
             directory = DataDir.open(config.data_dir, cluster_id=cluster_id, node_id=config.node_id)
             undo.callback(directory.close)
-            if config.recover_from_peers:
-                aside = directory.set_aside()
-                log.warning(
-                    "rebuilding the data from the peers; the old data is in %s",
-                    aside or "no directory: there was none",
-                )
             directory.check_not_duplicate()
             _check_complete(config, directory)
             snapshots, logs = (
@@ -91,12 +80,11 @@ def _open_disk(config: StoreConfig, cluster_id: str, tls: Tls | None, listen: Ad
             )
             with garbage_collection.retaining():
                 snapshot = load_latest(snapshots, cluster_id=cluster_id)
-                wal = ReplicaWal.open(logs, cluster_id=cluster_id, node_id=config.node_id)
+                wal = Wal.open(logs, cluster_id=cluster_id, node_id=config.node_id)
             prune(snapshots)  # what a killed process has left
         except OSError as error:
             raise DiskFailed(f"{config.data_dir}: {error.strerror or error}") from error
         undo.pop_all()
-    assert isinstance(wal, ReplicaWal)  # open() returns an instance of its class
     if wal.torn:
         log.warning("%s", wal.torn)
     meta = None

@@ -1,12 +1,10 @@
 """Enforces the cluster version (raftstore/state/cluster_version.py) on one replica."""
 
 import logging
-from dataclasses import replace
 
 from raftstore import build
 from raftstore.log.data_directory import DataDir
 from raftstore.net.transport import Transport
-from raftstore.port import Member, Status
 from raftstore.state.cluster_version import version_of
 from raftstore.state.records import State
 
@@ -42,14 +40,3 @@ class Versions:
         except OSError as error:
             if is_new:
                 log.warning("cannot record the cluster version in %s yet: %s", self._directory.path, error)
-
-    def completed(self, status: Status) -> Status:
-        """Return the status with the release and version of this replica, and of each member that is connected."""
-
-        def complete(member: Member) -> Member:
-            if member.id == status.id:
-                return replace(member, release=build.RELEASE, version=build.VERSION)
-            release, version = self._transport.build_of(member.id) if self._transport else ("", 0)
-            return replace(member, release=release, version=version)
-
-        return replace(status, members=tuple(map(complete, status.members)))

@@ -81,7 +81,6 @@ class Request:
 class _Waiting:
     seq: int
     txn: bytes
-    deadline: float
     on_done: OnOutcome
     # In how many requests it was sent that may have reached a log. If not 0, an error is an UnknownOutcome.
     unconfirmed: int = 0
@@ -128,7 +127,7 @@ class Forwarder:
         if self._leaderless(now):
             raise Unavailable(self._why, None)
         self._seq += 1
-        self._waiting[self._seq] = _Waiting(self._seq, txn, deadline, on_done)
+        self._waiting[self._seq] = _Waiting(self._seq, txn, on_done)
         self._bytes += len(txn)
         heapq.heappush(self._deadlines, (deadline, self._seq))
         self._unsent.append(self._seq)
@@ -168,25 +167,22 @@ class Forwarder:
         # All unsent transactions may have expired, and the leader closes a connection after an empty request.
         return [request for request in requests if request.txns]
 
-    def answered(self, epoch: int, answers: Iterable[Answer], now: float) -> list[int]:
-        """Handle the leader's responses. Returns the indexes of the outcomes, for tests and traces."""
-        indexes: list[int] = []
+    def answered(self, epoch: int, answers: Iterable[Answer], now: float) -> None:
+        """Handle the leader's responses."""
         if not self._first_epoch <= epoch <= self._epoch:
-            return indexes  # meant for an earlier process of this replica
+            return  # meant for an earlier process of this replica
         for response in answers:
             waiting = self._waiting.get(response.seq)
             if waiting is None:
                 continue
             if response.verdict is Verdict.APPLIED and response.outcome is not None:
                 self._finish(waiting, response.outcome)
-                indexes.append(response.outcome.index)
                 continue
             if response.verdict is Verdict.REFUSED:
                 waiting.unconfirmed -= 1
             if epoch == self._epoch and self._resume_at is None:
                 self._why = response.reason or self._why
                 self._resume_at = now + limits.RESEND_S
-        return indexes
 
     def tick(self, now: float) -> None:
         """Fail transactions whose deadline has passed, and all of them if no leader can be expected."""
@@ -277,7 +273,6 @@ class Intake:
         self._queue_bytes = 0
         self._sources: dict[str, _Source] = {}
         self._in_flight = 0
-        self.entries = self.txns = 0
         self.undecided = 0  # transactions in entries without an outcome
 
     def offer(self, source: str, epoch: int, seq: int, txns: Sequence[bytes]) -> None:
@@ -312,8 +307,6 @@ class Intake:
             batch = self._next_batch()
             proposed = True
             self._in_flight += 1
-            self.entries += 1
-            self.txns += len(batch)
             self.undecided += len(batch)
             command = codec.join_batch(self._time_ms(), [txn for *_, txn in batch])
             places = [place[:3] for place in batch]

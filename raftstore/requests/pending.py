@@ -11,38 +11,28 @@ class AppliedWaits:
     """Holds callbacks until a log index is applied or their deadline passes. No I/O."""
 
     def __init__(self) -> None:
+        self._answers: Answers[bool] = Answers()
         self._by_index: list[tuple[int, int]] = []
-        self._by_deadline: list[tuple[float, int]] = []
-        self._callbacks: dict[int, OnApplied] = {}
-        self._numbers = count()
         self._applied = 0
 
     def __len__(self) -> int:
-        return len(self._callbacks)
+        return len(self._answers)
 
     def add(self, index: int, deadline: float, on_done: OnApplied) -> None:
         """Call on_done(True) once `index` is applied (immediately if it is), or on_done(False) at the deadline."""
         if index <= self._applied:
             on_done(True)
             return
-        number = next(self._numbers)
-        self._callbacks[number] = on_done
+        number = self._answers.add(deadline, on_done)
         heapq.heappush(self._by_index, (index, number))
-        heapq.heappush(self._by_deadline, (deadline, number))
 
     def applied(self, index: int) -> None:
         self._applied = max(self._applied, index)
         while self._by_index and self._by_index[0][0] <= index:
-            self._finish(heapq.heappop(self._by_index)[1], True)
+            self._answers.answer(heapq.heappop(self._by_index)[1], True)
 
     def tick(self, now: float) -> None:
-        while self._by_deadline and self._by_deadline[0][0] <= now:
-            self._finish(heapq.heappop(self._by_deadline)[1], False)
-
-    def _finish(self, number: int, applied: bool) -> None:
-        on_done = self._callbacks.pop(number, None)
-        if on_done is not None:
-            on_done(applied)
+        self._answers.tick(now, lambda: False)
 
 
 class Answers[T]:

@@ -13,12 +13,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from raftmesh_base.private_files import private_file
 from raftstore import limits
 from raftstore.driver.asyncio_driver import paced
 from raftstore.errors import DiskFailed, Unavailable, WrongDataDir
 from raftstore.log.data_directory import DataDir
-from raftstore.log.disk import disk_error
 from raftstore.replica.offline_recovery import start_from
 from raftstore.replica.snapshots.compaction import SHARE
 from raftstore.state.cluster_version import VERSION_KEY
@@ -64,24 +62,6 @@ async def stream(
     async for chunk in paced(encode(header, state), SHARE):
         if chunk:
             yield chunk
-
-
-def backup(path: Path | str, header: Header, state: State) -> int:
-    """Write a state to a backup file, and return the file's size in bytes. This blocks on disk I/O.
-
-    An existing file is only replaced once the new one is complete.
-
-    Raises:
-        DiskFull: There is no space for the file.
-        DiskFailed: Writing failed for another reason.
-    """
-    path = Path(path)
-    try:
-        with private_file(path) as file:
-            size = sum(map(file.write, encode(header, state)))
-    except OSError as error:
-        raise disk_error(error, f"writing backup {path}") from error
-    return size
 
 
 def read_backup(path: Path | str) -> Snapshot:

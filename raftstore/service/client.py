@@ -22,7 +22,7 @@ from raftstore import codec, limits
 from raftstore.errors import Compacted, Overloaded, StoreError, Unavailable, UnknownOutcome
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.port import Checksum, Status
-from raftstore.service.wire import error_from_wire, status_from_wire
+from raftstore.service.wire import PROTOCOL, error_from_wire, status_from_wire
 from raftstore.state.membership_record import Refused
 from raftstore.types import (
     OLDEST,
@@ -39,7 +39,6 @@ from raftstore.types import (
 
 log = logging.getLogger(__name__)
 
-PROTOCOL = 1
 RECONNECT_S = 0.05  # No back-off is needed, because a failed connection to a local socket is cheap.
 CHECKSUM_S_MAX = 120.0
 # Any other operation may have taken effect although its response is missing.
@@ -166,16 +165,15 @@ class SocketStore:
         """
         if not self._node and not txn.via:
             await self._wait_for_hello(timeout_s)
-        number = next(self._numbers)
         if not txn.request_id or not txn.via:
-            request_id = txn.request_id or f"{self._prefix}-{number}"
+            request_id = txn.request_id or f"{self._prefix}-{next(self._numbers)}"
             txn = replace(txn, request_id=request_id, via=txn.via or self._node)
         data = codec.check_txn(txn)
-        return codec.outcome_from_wire(await self._ask(number, ("submit", timeout_s, data), timeout_s))
+        return codec.outcome_from_wire(await self._ask(("submit", timeout_s, data), timeout_s))
 
     async def read_index(self, *, timeout_s: float = 5.0) -> int:
         """Return the log index that the applied state must reach for a read to be linearizable (Raft's ReadIndex)."""
-        return int(await self._ask(next(self._numbers), ("read", timeout_s), timeout_s))
+        return int(await self._ask(("read", timeout_s), timeout_s))
 
     async def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
         """Yield the applied commits and bookmarks until the client is closed, resuming after restarts of the store.
@@ -207,20 +205,20 @@ class SocketStore:
                 position, in_snapshot = after if from_snapshot else None, False
 
     async def list_trail(self) -> TrailListing:
-        return cast("TrailListing", await self._ask(next(self._numbers), ("list-trail",), 5.0))
+        return cast("TrailListing", await self._ask(("list-trail",), 5.0))
 
     async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
-        return TrailValues(*await self._ask(next(self._numbers), ("read-trail", tuple(keys)), 5.0))
+        return TrailValues(*await self._ask(("read-trail", tuple(keys)), 5.0))
 
     async def checksum(self) -> Checksum:
-        response = await self._ask(next(self._numbers), ("checksum",), CHECKSUM_S_MAX)
+        response = await self._ask(("checksum",), CHECKSUM_S_MAX)
         match response:
             case (int(index), bytes(total)):
                 return Checksum(index, int.from_bytes(total))
         raise Unavailable(f"the store at {self.path} sent an invalid checksum")
 
     async def status(self) -> Status:
-        return status_from_wire(await self._ask(next(self._numbers), ("status",), 5.0))
+        return status_from_wire(await self._ask(("status",), 5.0))
 
     async def close(self) -> None:
         """Close the connection for requests, and fail all pending requests with Unavailable or UnknownOutcome."""
@@ -239,7 +237,7 @@ class SocketStore:
 
     async def query_workers(self, query: bytes) -> dict[str, tuple[bytes, ...]]:
         """Send a query to the workers of all replicas, and return the responses that arrive in time, by replica ID."""
-        return dict(await self._ask(next(self._numbers), ("query", query), limits.QUERY_PEER_S + 1))
+        return dict(await self._ask(("query", query), limits.QUERY_PEER_S + 1))
 
     async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:
         """Answer the queries of all workers with `answer`, until the task is cancelled or the client is closed."""
@@ -250,7 +248,7 @@ class SocketStore:
                         case (int(number), "query", bytes(query)):
                             body = ("answer", number, answer(query))
                             with suppress(StoreError):  # The querying worker reports the missing answer.
-                                await self._ask(next(self._numbers), body, limits.QUERY_WORKER_S)
+                                await self._ask(body, limits.QUERY_WORKER_S)
             await asyncio.sleep(RECONNECT_S)
 
     # --- administration ---------------------------------------------------------------------------
@@ -263,7 +261,7 @@ class SocketStore:
             Unavailable: No leader is known, or the store cannot be reached.
             UnknownOutcome: There was no response in time.
         """
-        await self._ask(next(self._numbers), ("transfer", to), 15.0)
+        await self._ask(("transfer", to), 15.0)
 
     async def add(self, node_id: str, address: str, voter: bool = True, replaces: str = "") -> str:
         """Add a replica to the cluster. Return a description of the steps that are still pending, or "" if none are.
@@ -274,19 +272,19 @@ class SocketStore:
             replaces: The ID of a lost member that the same transaction removes, or "".
         """
         body = ("add", node_id, address, voter, replaces)
-        return str(await self._ask(next(self._numbers), body, 15.0))
+        return str(await self._ask(body, 15.0))
 
     async def promote(self, node_id: str) -> str:
         """Make an observer a voter once it has caught up. Return a description of the pending steps, or ""."""
-        return str(await self._ask(next(self._numbers), ("promote", node_id), 15.0))
+        return str(await self._ask(("promote", node_id), 15.0))
 
     async def remove(self, node_id: str) -> str:
         """Remove a member from the cluster. Return a description of the pending steps, or ""."""
-        return str(await self._ask(next(self._numbers), ("remove", node_id), 15.0))
+        return str(await self._ask(("remove", node_id), 15.0))
 
     async def snapshot(self) -> int:
         """Make the replica write a snapshot and compact its log. Return the snapshot's log index."""
-        return int(await self._ask(next(self._numbers), ("snapshot",), 300.0))
+        return int(await self._ask(("snapshot",), 300.0))
 
     async def backup(
         self, *, is_stale: bool = False, additions: Sequence[Record] = ()
@@ -331,11 +329,12 @@ class SocketStore:
         if self._connecting is None:
             self._connecting = asyncio.get_running_loop().create_task(self._stay_connected())
 
-    async def _ask(self, number: int, body: tuple[Any, ...], timeout_s: float) -> Any:
+    async def _ask(self, body: tuple[Any, ...], timeout_s: float) -> Any:
         """Send a request under a unique number, and return the result in the store's response, or raise its error."""
         self._start()
         if len(self._requests) >= limits.REQUESTS_WAITING_MAX:
             raise Overloaded(f"{len(self._requests)} requests are waiting; retry later")
+        number = next(self._numbers)
         loop = asyncio.get_running_loop()
         # The store reports timeouts itself. This slightly later deadline covers a store that is down or hangs.
         request = _Request(body[0], _frame(number, body), loop.create_future(), loop.time() + timeout_s + 0.5)

@@ -5,23 +5,18 @@ It can become the first member of a larger cluster: start a store process on its
 `cluster_id`, and add the other replicas.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 
-from raftstore.port import Checksum, Status
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
 from raftstore.settings import BadConfig, StoreConfig
-from raftstore.types import FeedItem, Key, Outcome, Record, TrailListing, TrailValues, Txn
+from raftstore.types import Record
 
 LEADER_WITHIN_S = 10.0
 
 
-class EmbeddedStore:
-    """An implementation of `raftstore.port.Store` that calls a replica in this process. Create it with `open`."""
-
-    def __init__(self, replica: Replica) -> None:
-        self.replica = replica
+class EmbeddedStore(Replica):
+    """A replica without peers in this process, which is a `raftstore.port.Store`. Create it with `open`."""
 
     @classmethod
     async def open(cls, config: StoreConfig) -> EmbeddedStore:
@@ -36,43 +31,14 @@ class EmbeddedStore:
             raise BadConfig(
                 "peers: must be empty for an embedded store, which is a cluster of one; run a store process instead"
             )
-        replica = await Replica.start(config)
+        replica = await cls.start(config)
         try:
             await replica.read_index(timeout_s=LEADER_WITHIN_S)
         except BaseException:
             await replica.close()
             raise
-        return cls(replica)
-
-    @property
-    def failed(self) -> asyncio.Future[None]:
-        """A future that fails with the error that stops the replica. The process should then exit."""
-        return self.replica.failed
-
-    async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
-        return await self.replica.submit(txn, timeout_s=timeout_s)
-
-    async def read_index(self, *, timeout_s: float = 5.0) -> int:
-        return await self.replica.read_index(timeout_s=timeout_s)
-
-    def feed(self, after: int | None = None) -> AsyncIterator[FeedItem]:
-        return self.replica.feed(after)
-
-    async def list_trail(self) -> TrailListing:
-        return await self.replica.list_trail()
-
-    async def read_trail(self, keys: Sequence[Key]) -> TrailValues:
-        return await self.replica.read_trail(keys)
-
-    async def checksum(self) -> Checksum:
-        return await self.replica.checksum()
+        return replica
 
     def backup(self, *, is_stale: bool = False, additions: Sequence[Record] = ()) -> AsyncIterator[bytes]:
         """Yield the chunks of a backup of the whole store (raftstore/service/backup.py)."""
-        return stream(self.replica, is_stale=is_stale, additions=additions)
-
-    async def status(self) -> Status:
-        return await self.replica.status()
-
-    async def close(self) -> None:
-        await self.replica.close()
+        return stream(self, is_stale=is_stale, additions=additions)

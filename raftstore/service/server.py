@@ -39,19 +39,18 @@ from typing import Any, cast
 import msgspec
 
 from raftstore import codec, limits
+from raftstore.driver.procedures import Steps
 from raftstore.errors import StoreError
 from raftstore.net.frames import FrameDecoder, FrameError, Value, encode
 from raftstore.net.sockets import AddressInUse
 from raftstore.port import Checksum, Status
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.backup import stream
-from raftstore.service.wire import error_to_wire, status_to_wire
+from raftstore.service.wire import PROTOCOL, error_to_wire, status_to_wire
 from raftstore.state.digest import DIGEST_BYTES
 from raftstore.types import FeedItem, Key, Outcome, Record
 
 log = logging.getLogger(__name__)
-
-PROTOCOL = 1
 
 
 class Service:
@@ -113,6 +112,7 @@ class Connection(asyncio.Protocol):
     def __init__(self, service: Service) -> None:
         self._service = service
         self._replica = service.replica
+        self._admin = service.replica.core.admin
         self._decoder = FrameDecoder(limits.SOCKET_FRAME_BYTES_MAX)
         self._out: list[bytes] = []
         self._tasks: set[asyncio.Future[Any]] = set()
@@ -176,17 +176,17 @@ class Connection(asyncio.Protocol):
             case (int(number), "status"):
                 self._spawn(self._do(number, self._replica.status()))
             case (int(number), "transfer", str(to)):
-                self._spawn(self._do(number, self._replica.admin.transfer(to)))
+                self._administer(number, self._admin.transfer(to))
             case (int(number), "add", str(node_id), str(address), bool(voter), str(old)):
-                self._spawn(self._do(number, self._replica.admin.add(node_id, address, voter, old)))
+                self._administer(number, self._admin.add(node_id, address, voter, old))
             case (int(number), "backup", bool(is_stale), tuple(records)):
                 self._spawn(self._backup(number, is_stale, [*map(codec.record_from_wire, records)]))
             case (int(number), "promote", str(node_id)):
-                self._spawn(self._do(number, self._replica.admin.promote(node_id)))
+                self._administer(number, self._admin.promote(node_id))
             case (int(number), "remove", str(node_id)):
-                self._spawn(self._do(number, self._replica.admin.remove(node_id)))
+                self._administer(number, self._admin.remove(node_id))
             case (int(number), "snapshot"):
-                self._spawn(self._do(number, self._replica.admin.snapshot()))
+                self._administer(number, self._admin.snapshot())
             case _:
                 self._query_request(value)
 
@@ -217,6 +217,9 @@ class Connection(asyncio.Protocol):
             self._replica.core.requests.submit(txn, timeout_s, lambda result: self._answer(number, result))
         except StoreError as error:
             self._answer(number, error)
+
+    def _administer(self, number: int, steps: Steps[object]) -> None:
+        self._spawn(self._do(number, self._replica.run(steps)))
 
     async def _do(self, number: int, work: Awaitable[object]) -> None:
         """Await an operation, and send its result or its StoreError as the response to a request."""

@@ -1,9 +1,6 @@
-"""The main program of a store process, which runs one Raft replica and serves it to workers on a Unix socket.
+"""Runs one Raft replica in a store process, and serves it to workers on a Unix socket.
 
-    python -m raftstore.service.store_process --config-json '{"node_id": "n1", ...}'
-
-On SIGTERM or SIGINT, it transfers leadership, completes pending writes and exits with status 0. A fatal error is
-reported in one line on standard error. The exit statuses are:
+On SIGTERM or SIGINT, it transfers leadership, and completes pending writes.
 """
 
 import asyncio
@@ -11,20 +8,14 @@ import contextlib
 import logging
 import signal
 import sys
-import traceback
 from collections.abc import Callable
-from enum import IntEnum
 from typing import Any
 
-import uvloop
-
-from raftstore.errors import Corrupt, DataDirInUse, DiskFailed, DiskFull, StoreError, WrongDataDir
-from raftstore.net.certificates import BadCertificate
-from raftstore.net.sockets import AddressInUse
+from raftstore.errors import StoreError
 from raftstore.replica import garbage_collection
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.service.server import Service
-from raftstore.settings import BadConfig, StoreConfig
+from raftstore.settings import StoreConfig
 
 log = logging.getLogger(__name__)
 
@@ -32,43 +23,12 @@ TRANSFER_TIMEOUT_S = 2.0
 SWITCH_INTERVAL_S = 0.0005
 
 
-class Exit(IntEnum):
-    """The exit statuses of a store process. BAD_CONFIG is EX_CONFIG of sysexits.h: a restart would fail again."""
-
-    STOPPED = 0
-    BUG = 70  # EX_SOFTWARE
-    DISK = 74  # EX_IOERR
-    BAD_CONFIG = 78
-    ADDRESS_IN_USE = 80
-    DATA_DIR_IN_USE = 81
-    CORRUPT = 82
-    BAD_CERTIFICATE = 83
-    WRONG_DATA_DIR = 84
-
-
-_EXITS: tuple[tuple[type[StoreError], Exit], ...] = (
-    (BadConfig, Exit.BAD_CONFIG),
-    (AddressInUse, Exit.ADDRESS_IN_USE),
-    (DataDirInUse, Exit.DATA_DIR_IN_USE),
-    (Corrupt, Exit.CORRUPT),
-    (BadCertificate, Exit.BAD_CERTIFICATE),
-    (WrongDataDir, Exit.WRONG_DATA_DIR),
-    (DiskFailed, Exit.DISK),
-    (DiskFull, Exit.DISK),
-)
-
-
-def exit_of(error: BaseException) -> Exit:
-    """Return the exit status for a fatal error. An unexpected error yields BUG."""
-    return next((code for kind, code in _EXITS if isinstance(error, kind)), Exit.BUG)
-
-
 type MakeService = Callable[[Replica, str], Service]
 
 
 async def run_store(
     config: StoreConfig,
-    stop: asyncio.Event | None = None,
+    stop: asyncio.Event,
     replica_type: type[Replica] = Replica,
     make_service: MakeService = Service,
 ) -> None:
@@ -81,7 +41,6 @@ async def run_store(
     Raises:
         StoreError: The replica or its socket could not start, or the replica failed while it was running.
     """
-    stop = stop or asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
@@ -116,51 +75,4 @@ async def transfer_leadership(replica: Replica) -> None:
         best = max(others, key=lambda member: member.match_index or 0)
         with contextlib.suppress(StoreError, TimeoutError):
             async with asyncio.timeout(TRANSFER_TIMEOUT_S):
-                await replica.admin.transfer(best.id)
-
-
-def run(config: StoreConfig, make_service: MakeService = Service) -> Exit:
-    """Run a store on uvloop until it stops, and return its exit status. Report a fatal error on standard error."""
-    try:
-        uvloop.run(run_store(config, make_service=make_service))
-    except StoreError as error:
-        report(config.node_id, error)
-        return exit_of(error)
-    except Exception as error:  # noqa: BLE001 - reported with its traceback
-        traceback.print_exc()
-        report(config.node_id, error)
-        return Exit.BUG
-    return Exit.STOPPED
-
-
-def report(node_id: str, error: BaseException) -> None:
-    """Write the error to standard error, in one line."""
-    text = " ".join(str(error).split()) or type(error).__name__
-    sys.stderr.write(f"raftstore: {node_id or 'replica'} cannot run: {text}\n")
-
-
-def main(arguments: list[str] | None = None) -> int:
-    """Parse the command line, run a standalone store process, and return its exit status."""
-    import click  # Imported late, because a control plane's store uses this module without a command line.
-
-    @click.command(help="Run one replica of the event log.")
-    @click.option("--config-json", required=True, help="raftstore.settings.StoreConfig as JSON")
-    @click.option("--log-level", default="INFO", type=click.Choice(("DEBUG", "INFO", "WARNING", "ERROR")))
-    def store(config_json: str, log_level: str) -> int:
-        logging.basicConfig(
-            level=log_level, format="%(asctime)s.%(msecs)03d %(levelname)s %(message)s", datefmt="%H:%M:%S"
-        )
-        try:
-            config = StoreConfig.from_json(config_json)
-        except BadConfig as error:
-            report("", error)
-            return exit_of(error)
-        return run(config)
-
-    return int(store.main(arguments, standalone_mode=False))
-
-
-__doc__ = f"{__doc__}\n" + "\n".join(f"    {code:3}  {code.name.lower()}" for code in Exit)
-
-if __name__ == "__main__":
-    sys.exit(main())
+                await replica.run(replica.core.admin.transfer(best.id))

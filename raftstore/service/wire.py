@@ -14,6 +14,7 @@ from raftstore.errors import (
 from raftstore.port import Member, Status
 from raftstore.state.membership_record import Refused
 
+PROTOCOL = 1
 _PLAIN: dict[str, type[StoreError]] = {t.__name__: t for t in (UnknownOutcome, TooLarge, Refused)}
 
 

@@ -1,8 +1,8 @@
 """The state machine: applies log entries, and returns their outcomes and events.
 
 It is pure and deterministic: the result depends only on the state and the bytes of the entry, not on a clock, a setting
-or a limit that may differ between releases. It never raises an exception: an invalid entry has no effect and is
-counted, which is the same on every replica.
+or a limit that may differ between releases. It never raises an exception: an invalid entry has no effect,
+which is the same on every replica.
 
 Each write is applied exactly once: the state contains the first outcome of each request id, and a repetition, in the
 same or another entry, gets that outcome without any effect (Ongaro's thesis, section 6.3). Outcomes are limited by
@@ -47,48 +47,33 @@ class Applied:
         outcomes: Each transaction's outcome, in order.
         events: The events of all transactions, in order and with the entry's index. If there are any, they become one
             Commit in the feed.
-        request_ids: Each transaction's request ID, in order.
         revisions: What the entry has added to the audit trail, without values.
     """
 
     index: int
     outcomes: tuple[Outcome, ...] = ()
     events: tuple[Event, ...] = ()
-    request_ids: tuple[str, ...] = ()
     revisions: tuple[Revision, ...] = ()
 
 
 class StateMachine:
-    """Applies committed log entries to the key-value state, deterministically and once per request ID.
-
-    Attributes:
-        rejected: The number of invalid entries and transactions.
-        repeated: The number of entries that were skipped as already applied.
-        duplicates: The number of requests that were skipped as already applied.
-    """
+    """Applies committed log entries to the key-value state, deterministically and once per request ID."""
 
     def __init__(self, state: State = State()) -> None:
         self.state = state
-        self.rejected = 0
-        self.repeated = 0
-        self.duplicates = 0
 
     def apply(self, index: int, term: int, command: bytes) -> Applied:
         """Apply the entry at `index`. An index at or below the state's has no effect."""
         if index <= self.state.index:
-            self.repeated += 1
             return Applied(index)
         try:
             batch = decode_batch(command)
         except CodecError:
-            self.rejected += 1
             self.state = self.state.at(index, term)
             return Applied(index)
         work = _Work(self.state, index, term, batch.time_ms)
         applied = work.run(batch)
         self.state = work.state()
-        self.rejected += work.rejected
-        self.duplicates += work.duplicates
         return applied
 
 
@@ -102,8 +87,6 @@ class _Work:
         self.requests = RequestsEdit(state.requests)
         self.events: list[Event] = []
         self.revisions: list[Revision] = []
-        self.rejected = 0
-        self.duplicates = 0
         self._applied = Outcome(index)  # shared by all transactions whose preconditions are true
 
     def state(self) -> State:
@@ -118,18 +101,15 @@ class _Work:
 
     def run(self, batch: Batch) -> Applied:
         outcomes = tuple([self._once(txn) for txn in batch.txns])
-        request_ids = tuple([txn.request_id if txn is not None else "" for txn in batch.txns])
-        return Applied(self.index, outcomes, tuple(self.events), request_ids, tuple(self.revisions))
+        return Applied(self.index, outcomes, tuple(self.events), tuple(self.revisions))
 
     def _once(self, txn: Txn | None) -> Outcome:
         if txn is None:
-            self.rejected += 1
             return Outcome(self.index, NOT_UNDERSTOOD)
         if not txn.request_id:
             return self._decide(txn)
         first = self.requests.get(txn.request_id)
         if first is not None:
-            self.duplicates += 1
             return first
         outcome = self._decide(txn)
         self.requests.add(txn.request_id, outcome, self.log_time_ms)

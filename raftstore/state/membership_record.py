@@ -20,7 +20,8 @@ import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any
+
+import msgspec
 
 from raftstore.consensus.entry_types import VOTERS_MAX
 from raftstore.errors import Corrupt, StoreError
@@ -68,11 +69,8 @@ def decode(value: bytes | None) -> dict[str, Entry]:
     if value is None:
         return {}
     try:
-        document: Any = json.loads(value)
-        return {
-            node_id: Entry(str(line["address"]), Wanted(line["wanted"])) for node_id, line in document.items()
-        }
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        return msgspec.json.decode(value, type=dict[str, Entry])
+    except ValueError as error:
         raise Corrupt(f"the membership record in the log cannot be read ({error!r})") from error
 
 

@@ -160,15 +160,10 @@ class RecordsEdit:
 
 
 class AppliedRequest(Struct, frozen=True, gc=False):
-    """A request's outcome, which is remembered to deduplicate retries.
-
-    Attributes:
-        position: The request's sequence number in log order.
-    """
+    """A request's outcome, which is remembered to deduplicate retries."""
 
     outcome: Outcome
     time_ms: int
-    position: int
 
 
 type RequestItem = tuple[str, AppliedRequest]
@@ -199,12 +194,6 @@ class Requests:
     def get(self, request_id: str) -> Outcome | None:
         remembered = self.by_id.get(request_id)
         return remembered.outcome if remembered is not None else None
-
-    def add(self, request_id: str, outcome: Outcome, time_ms: int) -> Requests:
-        """Return a copy that also remembers this request's outcome. The request ID must be new."""
-        edit = RequestsEdit(self)
-        edit.add(request_id, outcome, time_ms)
-        return edit.done()
 
     def forget(self, now_ms: int, *, count_min: int, count_max: int, age_ms_max: int) -> Requests:
         """Return a copy without the oldest outcomes that exceed the count or age limit.
@@ -249,7 +238,7 @@ class RequestsEdit:
 
     def add(self, request_id: str, outcome: Outcome, time_ms: int) -> None:
         """Add a request, whose id must be new."""
-        entry = AppliedRequest(outcome, time_ms, self._next)
+        entry = AppliedRequest(outcome, time_ms)
         self._by_id[request_id] = entry
         self._order[self._next] = request_id
         self._next += 1

@@ -12,8 +12,8 @@ A state is immutable (records.py), so the state machine continues while a snapsh
 that creates one chunk per step, for use in a thread or between other work. `save` writes to a temporary file and
 renames it after the sync, so a file whose name ends in .snap is always complete.
 
-`SnapshotReader` accepts bytes in blocks of any size. An interrupted transfer is resumed at `reader.offset`, the end of
-the last intact chunk. A snapshot is used only after trailer, counts and digest have been verified.
+`SnapshotReader` accepts bytes in blocks of any size. An interrupted transfer is resumed at the end of
+the last intact chunk (`intact_bytes`). A snapshot is used only after trailer, counts and digest have been verified.
 """
 
 import heapq
@@ -167,31 +167,21 @@ def snapshot_names(disk: Disk) -> list[str]:
     return [name for name in disk.list() if _NAME.fullmatch(name)]
 
 
-def save_in_slices(disk: Disk, header: Header, state: State) -> Iterator[int]:
-    """Write a snapshot; yields the bytes written so far after each chunk. Durable when exhausted.
+def save(disk: Disk, header: Header, state: State) -> str:
+    """Write a snapshot and return its name. Blocks. Raises DiskFull, DiskFailed.
 
-    The sync at the end blocks, so run it in a thread. If it is interrupted or fails, only a temporary file remains,
-    which the next snapshot replaces. Raises DiskFull, DiskFailed.
+    If it is interrupted or fails, only a temporary file remains, which the next snapshot replaces.
     """
     name = snapshot_name(header.index)
     temporary = name + ".tmp"
-    written = 0
     try:
         disk.truncate(temporary, 0)
         for data in encode(header, state):
             disk.append(temporary, data)
-            written += len(data)
-            yield written
         commit_file(disk, temporary, name)
     except OSError as error:
         raise disk_error(error, f"writing snapshot {name}") from error
-
-
-def save(disk: Disk, header: Header, state: State) -> str:
-    """Write a snapshot and return its name. Blocks. Raises DiskFull, DiskFailed."""
-    for _ in save_in_slices(disk, header, state):
-        pass
-    return snapshot_name(header.index)
+    return name
 
 
 def commit_file(disk: Disk, temporary: str, name: str) -> None:
@@ -201,14 +191,14 @@ def commit_file(disk: Disk, temporary: str, name: str) -> None:
     disk.sync_dir()
 
 
-def prune(disk: Disk, keep: int = 1, spare: Collection[str] = ()) -> list[str]:
-    """Remove all snapshots except the newest `keep` and those in `spare`, and the remains of incomplete ones.
+def prune(disk: Disk, spare: Collection[str] = ()) -> list[str]:
+    """Remove all snapshots except the newest and those in `spare`, and the remains of incomplete ones.
 
     For a file that is being written, `spare` must contain the final name. Partly received snapshots are removed if
     there is a newer complete one. Returns the names. Blocks.
     """
     names = snapshot_names(disk)
-    old = [name for name in names[: -max(1, keep)] if name not in spare]
+    old = [name for name in names[:-1] if name not in spare]
     newest = index_of(names[-1]) if names else 0
     temporary = [name for name in disk.list() if name.endswith(SUFFIX + ".tmp")]
     gone = old + [name for name in temporary if name.removesuffix(".tmp") not in spare]
@@ -291,21 +281,11 @@ class SnapshotReader:
         self._requests, self._requests_sum = RequestsEdit(Requests()), 0
         self._result: Snapshot | None = None
 
-    @property
-    def snapshot(self) -> Snapshot | None:
-        """The complete, verified snapshot; None until its last byte has been read."""
-        return self._result
-
     def feed(self, data: bytes) -> int:
         """Read the next bytes; returns `offset`, the end of the last intact chunk."""
         self._buffer += data
         while self._step():
             pass
-        return self.offset
-
-    def resume(self) -> int:
-        """Discard an incomplete chunk after an interrupted transfer; returns the offset to resume from."""
-        self._buffer.clear()
         return self.offset
 
     def finish(self) -> Snapshot:
@@ -417,7 +397,7 @@ def _header_from_wire(wire: Any) -> Header:
     return header
 
 
-def read_in_slices(data: bytes, reader: SnapshotReader, slice_bytes: int = 256 * limits.KIB) -> Iterator[int]:
+def read_in_slices(data: bytes, reader: SnapshotReader, slice_bytes: int) -> Iterator[int]:
     """Pass bytes to a snapshot reader in slices, and yield its offset after each, so that the caller can pause."""
     for start in range(0, len(data), slice_bytes):
         yield reader.feed(data[start : start + slice_bytes])
@@ -427,8 +407,7 @@ def load(disk: Disk, name: str, *, cluster_id: str | None = None) -> Snapshot:
     """Read one snapshot without loading the whole file. Blocks. Raises Corrupt, WrongDataDir, DiskFailed."""
     reader = SnapshotReader(name, cluster_id=cluster_id)
     for data in read_blocks(disk, name):
-        for _ in read_in_slices(data, reader):
-            pass
+        reader.feed(data)
     return reader.finish()
 
 

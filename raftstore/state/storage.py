@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftstore.consensus.core import SnapshotMeta
+from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.log.disk import Disk
-from raftstore.log.group_commit import ReplicaWal
+from raftstore.log.wal import Wal
 from raftstore.state.machine import StateMachine
 
 
@@ -53,6 +53,6 @@ class Storage:
     cluster_id: str
     directory: Directory
     snapshots: Disk
-    wal: ReplicaWal
+    wal: Wal
     machine: StateMachine
     snapshot: SnapshotMeta | None

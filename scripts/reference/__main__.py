@@ -1,9 +1,9 @@
 """Writes the pages, and deletes those that are no longer made."""
 
+import json
 from pathlib import Path
 
-from raftmesh.cli import root_context
-from raftmesh.cli.manual import recorded_help
+from raftmesh.cli import SUMMARIES_PATH, root
 from scripts.reference import (
     chart,
     combinations,
@@ -55,10 +55,10 @@ def pages() -> dict[Path, str]:
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
-    help_file = {recorded_help.PATH: recorded_help.record(root_context())}
+    summaries = {name: command.short_help for name, command in root.commands.items()}
     return (
         chart.files(COMMAND)
-        | help_file
+        | {SUMMARIES_PATH: json.dumps(summaries, indent=2) + "\n"}
         | {limits.PAGE: limits.page()}
         | {
             path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n"

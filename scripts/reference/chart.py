@@ -10,11 +10,12 @@ import yaml
 from msgspec import inspect as mi
 
 from cp.pki.encryption.envelope import is_sensitive_kind
-from kube.resources.crds import CUSTOM_KINDS, definitions
+from kube.resources.crds import CUSTOM_KINDS
 from mesh.documents.json_schema import meanings
 from mesh.registry import POLICY_KINDS
 from raftmesh.cli.chart.values import Values, default_values
 from raftmesh_base import yaml_loader
+from scripts.reference.crds import definitions
 from scripts.reference.markdown import code, prose, struct_in, table, type_text
 
 FOLDER = Path(__file__).parents[2] / "deploy/raftmesh"

@@ -1,7 +1,7 @@
 """The page of the rights that the routes of the API require."""
 
 from cp.auth.rights import Right, Scope
-from cp.process.extensions import all_routes
+from scripts.reference.routes import all_routes
 
 _INTRODUCTION = """\
 # Who may use which path

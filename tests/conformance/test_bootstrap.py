@@ -19,8 +19,10 @@ from dp.envoy.stats_tags import FASTER
 from mesh.documents.codec import decode
 from mesh.proxies.capabilities import node_flags
 from mesh.resource import Resource
+from mesh.view import View
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
+from tests.support.cp.proxies.server.bootstrap import bootstrap_settings
 
 SUITE = "bootstrap"
 
@@ -57,20 +59,24 @@ def settings(golden: dict[str, Any], certificate: bytes) -> Settings:
     service = golden["dynamicResources"]["adsConfig"]["grpcServices"][0]
     connections = monitors(golden).get("global_downstream_max_connections", {})
     admin = golden.get("admin", {})
-    return Settings(
-        cert_pem=certificate,
-        listen_port=port,
-        xds_host=host,
-        connect_timeout=golden["staticResources"]["clusters"][0]["connectTimeout"],
-        admin_port=0,
-        admin_address=admin["address"]["socketAddress"]["address"] if admin else "127.0.0.1",
-        admin_access_log=admin["accessLog"][0]["typedConfig"]["path"] if admin else "/dev/null",
-        hds="hdsConfig" in golden,
-        traffic=False,  # `traffic.enabled: false`: Kuma has none
-        dp_token_required="initialMetadata" in service or "googleGrpc" in service,
-        reloadable_tokens="googleGrpc" in service,
-        gateway_connections_max=int(connections.get("maxActiveDownstreamConnections", 50_000)),
-    )
+    params = {
+        "xdsHost": host,
+        "xdsConnectTimeout": golden["staticResources"]["clusters"][0]["connectTimeout"],
+        "adminPort": 0,
+        "adminAddress": admin["address"]["socketAddress"]["address"] if admin else "127.0.0.1",
+        "adminAccessLogPath": admin["accessLog"][0]["typedConfig"]["path"] if admin else "/dev/null",
+    }
+    needs_token = "initialMetadata" in service or "googleGrpc" in service
+    changes = {
+        "bootstrapServer.params": params,
+        "dpServer.hds.enabled": "hdsConfig" in golden,
+        "dpServer.authn.dpProxy.type": "dpToken" if needs_token else "none",
+        "dpServer.authn.enableReloadableTokens": "googleGrpc" in service,
+        "proxy.gateway.globalDownstreamMaxConnections": int(
+            connections.get("maxActiveDownstreamConnections", 50_000)
+        ),
+    }
+    return bootstrap_settings(certificate, changes, port=port)
 
 
 def token(golden: dict[str, Any]) -> dict[str, str]:
@@ -126,9 +132,8 @@ def stored(golden: dict[str, Any]) -> Resource:
 
 
 async def answer(golden: dict[str, Any], certificate: bytes) -> Any:
-    dataplane = stored(golden)
-    found = {dataplane.key: dataplane}
-    bootstrap = Bootstrap(settings(golden, certificate), lambda *key: found.get(key), AdmitAll())  # type: ignore[call-overload]
+    view = View.of([stored(golden)], 1)
+    bootstrap = Bootstrap(settings(golden, certificate), lambda: view, AdmitAll())
     app = web.Application()
     app.add_routes(bootstrap.routes())
     async with (

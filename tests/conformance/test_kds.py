@@ -11,6 +11,7 @@ from typing import Any
 from chaos.waiting import Timeout, eventually
 from cp.zones import reports
 from cp.zones.global_server import ZoneServer
+from cp.zones.queries.serving import ZoneQueryServer
 from cp.zones.zone_side import ZoneSide
 from mesh.documents.codec import to_document
 from mesh.registry import KINDS
@@ -79,7 +80,9 @@ async def connected(given: dict[str, list[dict[str, Any]]]) -> AsyncIterator[dic
         stack.push_async_callback(server.stop)
         for zone in ZONES:
             worker = stores[zone].worker
-            side = ZoneSide(worker.config, worker.store, worker.live, worker.resources, zone)
+            side = ZoneSide(
+                worker.config, worker.store, worker.live, worker.resources, zone, ZoneQueryServer()
+            )
             worker.background.keep("link with Global", partial(side.run, worker.leadership))
             stack.push_async_callback(side.stop)
         yield stores

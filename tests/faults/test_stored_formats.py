@@ -114,7 +114,7 @@ async def check_meshes_work(site, manifest, *, waits_for_operator):
     await asyncio.gather(
         *(check_mesh_works(site, manifest, each, waits_for_operator) for each in site.proxies)
     )
-    for cluster in site.clusters:
+    for cluster in (site.single, site.east, site.global_):
         assert "is now at version" in await cluster.raftmesh("cluster", "finish-upgrade")
     for replica in site.replicas:
         assert not replica.process.log_path.exists() or "Traceback" not in replica.log()

@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.clusters import DIAGNOSTICS_PORT, START_S
 from chaos.harness.machines import Machine
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from raftmesh_api.problems import Diagnostic
 from tests.generated_outages.grading import describe
 from tests.generated_outages.noise import Noise

@@ -13,9 +13,9 @@ from chaos.waiting import eventually
 from kube.api import cluster as cluster_module
 from kube.api import reflector
 from kube.api.objects import EVENT
-from kube.resources.crds import definitions
 from mesh.records import KUBERNETES_POSITION
 from raftstore.errors import Unavailable
+from scripts.reference.crds import definitions
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import custom, secret, service
 from tests.support.kubernetes.source import Follower, Scene, scene_in

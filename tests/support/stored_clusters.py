@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from chaos.commands import run
+from chaos.harness.api_client import ApiClient
 from chaos.harness.clusters import POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.harness.machines import Machine
 from chaos.harness.mesh import MeshHarness
@@ -23,7 +24,6 @@ from chaos.harness.namespaces import Network
 from chaos.harness.proxies import FIRST_OUTBOUND_PORT, Proxy
 from chaos.harness.traffic import request
 from chaos.waiting import eventually
-from cp.net.api_client import ApiClient
 from cp.pki.encryption.inventory import OWN_KINDS
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.runtime.settings.schema import Encryption

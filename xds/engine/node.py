@@ -1,6 +1,7 @@
 """A node of the dependency graph: a memoised result, what it read, and which nodes read it."""
 
 import enum
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from xds.engine.derivation import IndexKey, Key, Query
@@ -36,6 +37,7 @@ class Reads(NamedTuple):
     queries: tuple[Query, ...]
 
 
+@dataclass(eq=False, repr=False, slots=True)  # a generated repr would walk every path of the graph
 class Node:
     """One derivation with its arguments, and its result.
 
@@ -46,32 +48,17 @@ class Node:
         watchers: The number of its watches.
     """
 
-    __slots__ = (
-        "dependents",
-        "failure",
-        "height",
-        "id",
-        "index_keys",
-        "keys",
-        "query",
-        "state",
-        "uses",
-        "value",
-        "watchers",
-    )
-
-    def __init__(self, query: Query, number: int) -> None:
-        self.query = query
-        self.id = number
-        self.value: Any = None
-        self.failure: Exception | None = None
-        self.state = NEW
-        self.height = 0
-        self.keys: tuple[Key, ...] = ()
-        self.index_keys: tuple[IndexKey, ...] = ()
-        self.uses: tuple[Node, ...] = ()
-        self.dependents: Edges[Node] = ()
-        self.watchers = 0
+    query: Query
+    id: int
+    value: Any = None
+    failure: Exception | None = None
+    state: State = NEW
+    height: int = 0
+    keys: tuple[Key, ...] = ()
+    index_keys: tuple[IndexKey, ...] = ()
+    uses: tuple[Node, ...] = ()
+    dependents: Edges[Node] = ()
+    watchers: int = 0
 
     @property
     def needed(self) -> bool:

@@ -14,7 +14,9 @@ from typing import Any
 from mesh.formats.decimals import decimal
 from mesh.formats.durations import parse_ns
 from mesh.work import spend
+from xds.encode import encode
 from xds.proto import TYPE_PREFIX, msg, serialize, struct
+from xds.types import Encoded
 
 type Draft = dict[str, Any]
 _SCALARS = frozenset({str, int, bool})
@@ -50,6 +52,11 @@ def message(name: str, draft: Mapping[str, Any]) -> Any:
 def serialized(name: str, draft: Mapping[str, Any]) -> bytes:
     """Return the deterministic bytes of the message that a draft describes."""
     return serialize(message(name, draft))
+
+
+def encode_draft(type_url: str, draft: Draft) -> Encoded:
+    """Encode the resource that a draft describes, under the name in the draft."""
+    return encode(type_url, draft["name"], serialized(type_url.removeprefix(TYPE_PREFIX), draft))
 
 
 def _members(draft: Mapping[str, Any]) -> dict[str, Any]:
@@ -121,11 +128,6 @@ ADS: Draft = {"ads": {}, "resource_api_version": "V3"}
 def named_extension(name: str, type_name: str, fields: Mapping[str, Any] | None = None) -> Draft:
     """Return an extension: `{name, typed_config}`."""
     return {"name": name, "typed_config": Typed(type_name, fields)}
-
-
-def metadata(**filters: Mapping[str, Any]) -> Draft:
-    """Return an envoy.config.core.v3.Metadata; `__` in a keyword stands for a dot."""
-    return {"filter_metadata": {name.replace("__", "."): Fields(fields) for name, fields in filters.items()}}
 
 
 def stat_name(name: str) -> str:

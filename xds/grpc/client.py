@@ -12,7 +12,17 @@ from mesh.proxies.types import FOR_CORE
 from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import ADS, Draft, Typed, duration_ns, fraction, named_extension, serialized, wrap_value
+from xds.envoy.draft import (
+    ADS,
+    Draft,
+    Typed,
+    duration_ns,
+    encode_draft,
+    fraction,
+    named_extension,
+    serialized,
+    wrap_value,
+)
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_matcher
 from xds.envoy.policies import loadbalancing, retry
@@ -38,7 +48,7 @@ def api_listener(ctx: Context, outbound: Outbound) -> Encoded:
         "http_filters": [ROUTER],
     }
     draft = {"name": outbound.name, "api_listener": {"api_listener": Typed(MANAGER, manager)}}
-    return encode(LISTENER, outbound.name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 @derivation

@@ -8,13 +8,12 @@ from xds import proto
 from xds.encode import (
     LocalityEndpoints,
     empty_assignment,
-    encode,
     encode_assignment,
     routing_of,
     socket_endpoint_frame,
 )
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
+from xds.envoy.draft import ADS, Draft, encode_draft, named_extension, wrap_value
 from xds.envoy.messages import cluster
 from xds.envoy.policies import circuitbreaker, loadbalancing
 from xds.grpc import tls
@@ -57,7 +56,7 @@ def client_cluster(ctx: Context, backend: Backend) -> Encoded:
     defaults = {name: wrap_value(value) for name, value in _DETECTORS.items()}
     outliers = defaults | of_sidecar.get("outlier_detection", {})
     draft["outlier_detection"] = {name: outliers[name] for name in _OF_OUTLIERS if name in outliers}
-    return encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 def _algorithm(of_sidecar: Draft) -> Draft:
@@ -86,7 +85,7 @@ def _policy_list(*policies: tuple[str, Draft]) -> Draft:
 @derivation
 def empty_cluster(ctx: Context, name: str) -> Encoded:
     """Return a cluster that has only a name. It is for the runner, and no route leads to it."""
-    return encode(CLUSTER, name, proto.serialize(proto.msg("envoy.config.cluster.v3.Cluster")(name=name)))
+    return encode_draft(CLUSTER, {"name": name})
 
 
 @derivation

@@ -6,9 +6,8 @@ import msgspec
 
 from mesh.kinds.policy_structs import Match
 from mesh.proxies.types import SERVER_LISTENER
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized, socket_address
+from xds.envoy.draft import Draft, encode_draft, named_extension, socket_address
 from xds.envoy.messages import hcm
 from xds.envoy.policies import permission, revocation
 from xds.grpc import tls
@@ -55,7 +54,7 @@ def server_listener(ctx: Context, inbound: Inbound, address: str) -> Encoded:
         "traffic_direction": "INBOUND",
         "filter_chains": [chain],
     }
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 def _rbac_configs(text: str, mesh: str, security: Security) -> Iterator[Draft]:

@@ -32,7 +32,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
         needs_weights, reconnect_s: See xds/envoy/resources/split_clusters.py.
         has_unmeshed: Whether endpoints may be pods without a sidecar.
         keeps_address, keeps_http_version: Whether calls keep the address and HTTP version that the application chose.
-        slot_counts, selects_zones, spreads_over_zones, has_backups: See xds/envoy/resources/remote_instances.py.
+        slot_counts, selects_zones, spreads_over_zones: See xds/envoy/resources/remote_instances.py.
         needs_failover_filter, has_zone_subsets: See xds/envoy/resources/zone_failover.py.
         role: The role that its calls ask for (xds/envoy/resources/roles.py).
     """
@@ -59,7 +59,6 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     slot_counts: tuple[tuple[str, int], ...] = ()
     selects_zones: bool = False
     spreads_over_zones: bool = False
-    has_backups: bool = False
     needs_failover_filter: bool = False
     has_zone_subsets: bool = False
     role: str = ""

@@ -8,22 +8,13 @@ from xds.proto import msg
 from xds.types import Encoded
 
 
-def _facts_in(cluster: bytes) -> tuple[str | None, bool]:
-    message: Any = msg("envoy.config.cluster.v3.Cluster").FromString(cluster)
-    if not message.HasField("eds_cluster_config"):
-        return None, False
-    return str(message.eds_cluster_config.service_name or message.name), not message.health_checks
-
-
 # Not by the body, which each stream would have to copy and hash.
 @lru_cache(maxsize=4096)
 def _facts(cluster: Encoded) -> tuple[str | None, bool]:
-    return _facts_in(cluster.body)
-
-
-def endpoints_in(cluster: bytes) -> str | None:
-    """Like `endpoints_of`, for a serialized Cluster."""
-    return _facts_in(cluster)[0]
+    message: Any = msg("envoy.config.cluster.v3.Cluster").FromString(cluster.body)
+    if not message.HasField("eds_cluster_config"):
+        return None, False
+    return str(message.eds_cluster_config.service_name or message.name), not message.health_checks
 
 
 def endpoints_of(cluster: Encoded) -> str | None:

@@ -9,14 +9,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mesh.proxies.capabilities import capabilities_of
+from xds.config_source import StreamRefused
 from xds.demand_requests import PREFIX, parse_on_demand_request
+from xds.ecds.drains import drain_time_in
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery
 from xds.encode import delta_response, with_version, with_version_suffix
 from xds.limits import NAMES_PER_TYPE_MAX
-from xds.proto import msg, parse
 from xds.protocol.effects import Effect
 from xds.protocol.lingering import LingeringClusters
-from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
+from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, Session
 from xds.protocol.subscription import ResponseContent, Subscription
 from xds.types import CLUSTER, LISTENER
 
@@ -24,11 +25,7 @@ from xds.types import CLUSTER, LISTENER
 class DeltaSession(Session):
     """One stream of DeltaAggregatedResources."""
 
-    def _parse(self, data: bytes) -> Any:
-        try:
-            return parse(msg("envoy.service.discovery.v3.DeltaDiscoveryRequest"), data)
-        except ValueError as error:
-            raise ProtocolError("INVALID_ARGUMENT", str(error)) from None
+    REQUEST = "envoy.service.discovery.v3.DeltaDiscoveryRequest"
 
     def _open(self, request: Any, now: float) -> list[Effect]:
         effects = super()._open(request, now)
@@ -39,7 +36,8 @@ class DeltaSession(Session):
         if capabilities.discovers_filters:
             self._discovery = FilterDiscovery(capabilities, now)
             self._waits.parts_of = self._discovery.parts_of
-        self._lingering = LingeringClusters.of(self._subscriptions, node.metadata)
+        if capabilities.in_pod:
+            self._lingering = LingeringClusters(self._subscriptions, drain_time_in(node.metadata))
         return effects
 
     def _has_some(self, request: Any) -> bool:
@@ -58,7 +56,7 @@ class DeltaSession(Session):
         }
         for field, count in counts.items():
             if count > NAMES_PER_TYPE_MAX:
-                raise ProtocolError(
+                raise StreamRefused(
                     "RESOURCE_EXHAUSTED", f"{field}: more than {NAMES_PER_TYPE_MAX} names of one type"
                 )
         known = self._resources(subscription.type_url)

@@ -6,10 +6,7 @@ matters in a pod: when a Service leaves the mesh, its address goes on working, s
 
 import math
 from collections.abc import Iterable, Mapping
-from typing import Any
 
-from mesh.proxies.capabilities import capabilities_of
-from xds.ecds.drains import drain_time_in
 from xds.protocol.subscription import Subscription
 from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, Delta, Snapshot
 
@@ -27,13 +24,6 @@ class LingeringClusters:
         self._has_lost_listener = False
         self._removed: list[str] = []
         self._until: dict[str, float] = {}
-
-    @classmethod
-    def of(
-        cls, subscriptions: Mapping[str, Subscription], metadata: Mapping[str, Any]
-    ) -> LingeringClusters | None:
-        """Create the tracker for a stream; None unless the proxy is in a pod."""
-        return cls(subscriptions, drain_time_in(metadata)) if capabilities_of(metadata).in_pod else None
 
     def note(self, deltas: Iterable[Delta]) -> None:
         """Record the removed listeners and clusters for the next `hold`."""

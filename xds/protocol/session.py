@@ -29,11 +29,12 @@ Rules that hold for both, each with a playbook in tests/unit/xds:
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, ClassVar
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.proxies import reauthorization
 from mesh.redaction import without_keys
+from xds.config_source import StreamRefused
 from xds.demand_requests import OnDemandRequest
 from xds.ecds.retries import as_new_attempt
 from xds.ecds.stream import AUTHORIZING, FilterDiscovery
@@ -46,10 +47,10 @@ from xds.limits import (
 from xds.protocol.clusters import endpoints_of
 from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
 from xds.protocol.lingering import LingeringClusters
-from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.rejections import sharing_unopened_file
 from xds.protocol.renamed_certificates import has_all_secrets, has_rejections, under_former_names
+from xds.protocol.requests import node_info, parse_request
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription, counterpart
 from xds.protocol.waits import Waits
@@ -66,15 +67,6 @@ type IsWithheld = Callable[[str, str], bool]
 _NOTHING: Mapping[str, Encoded] = {}
 
 
-class ProtocolError(Exception):
-    """The client's message violates the protocol; `code` is the gRPC status to end the stream with."""
-
-    def __init__(self, code: str, detail: str) -> None:
-        super().__init__(detail)
-        self.code = code
-        self.detail = detail
-
-
 class Session(ABC):
     """The protocol state of one ADS stream.
 
@@ -82,10 +74,13 @@ class Session(ABC):
         control_plane: The identifier of this replica in each response.
 
     Attributes:
+        REQUEST: The name of the request message.
         only_certificates: Set while the client's configuration may be newer than the snapshot. The client is then only
             sent its own certificates, and only if it trusts the same CAs as the snapshot.
         is_replaced: Returns whether the client is an old Envoy that only finishes its connections.
     """
+
+    REQUEST: ClassVar[str]
 
     def __init__(self, control_plane: str = "") -> None:
         self.status = StreamStatus()
@@ -115,7 +110,7 @@ class Session(ABC):
 
     def receive(self, data: bytes, now: float) -> list[Effect]:
         """Process a request, and send what may be sent: `record`, then `tick`."""
-        return self.record(data, now) + self._flush(now)
+        return self.record(data, now) + self.tick(now)
 
     def record(self, data: bytes, now: float) -> list[Effect]:
         """Process a request without responding. Any responses are sent with the next event."""
@@ -123,7 +118,7 @@ class Session(ABC):
             return []
         try:
             if len(data) > REQUEST_BYTES_MAX:
-                raise ProtocolError(
+                raise StreamRefused(
                     "RESOURCE_EXHAUSTED",
                     f"request: {len(data)} bytes exceed the limit of {REQUEST_BYTES_MAX} bytes",
                 )
@@ -135,7 +130,7 @@ class Session(ABC):
             self._subscribe(subscription, request)
             if first:
                 subscription.mark_unconfirmed(self._unconfirmed.get(request.type_url, ()))
-        except ProtocolError as error:
+        except StreamRefused as error:
             self._closed = True
             return [Refuse(error.code, error.detail)]
         return effects
@@ -145,7 +140,7 @@ class Session(ABC):
     ) -> list[Effect]:
         """Record a new snapshot and return the responses that are due: `note`, then `tick`."""
         self.note(snapshot, deltas, pending_secrets)
-        return self._flush(now)
+        return self.tick(now)
 
     def note(
         self, snapshot: Snapshot, deltas: Sequence[Delta], pending_secrets: Collection[str] = ()
@@ -261,10 +256,6 @@ class Session(ABC):
             at = min(at, self._discovery.deadline())
         return None if math.isinf(at) else at
 
-    def tick(self, now: float) -> list[Effect]:
-        """Send noted changes, and those whose wait for an acknowledgement has timed out."""
-        return self._flush(now)
-
     def quiet(self) -> bool:
         """Return whether the client has acknowledged everything that it should have."""
         is_served = self._snapshot is not None and self._is_withheld is None
@@ -320,9 +311,9 @@ class Session(ABC):
 
     # --- requests ------------------------------------------------------------------------------
 
-    @abstractmethod
     def _parse(self, data: bytes) -> Any:
-        """The request message. Raises ProtocolError."""
+        """The request message. Raises StreamRefused."""
+        return parse_request(self.REQUEST, data)
 
     @abstractmethod
     def _has_some(self, request: Any) -> bool:
@@ -330,7 +321,7 @@ class Session(ABC):
 
     @abstractmethod
     def _subscribe(self, subscription: Subscription, request: Any) -> None:
-        """Record which resources the request asks for and which the client has. Raises ProtocolError."""
+        """Record which resources the request asks for and which the client has. Raises StreamRefused."""
 
     @abstractmethod
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes | None:
@@ -347,12 +338,7 @@ class Session(ABC):
     def _open(self, request: Any, now: float) -> list[Effect]:
         if self.status.node is not None:
             return []
-        if not request.HasField("node") or not request.node.id:
-            raise ProtocolError("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
-        try:
-            self.status.node = node_info(request.node)
-        except ValueError as error:
-            raise ProtocolError("RESOURCE_EXHAUSTED", str(error)) from None
+        self.status.node = node_info(request.node)
         self.is_resumed = self._has_some(request)
         return [Opened(self.status.node, resumed=self.is_resumed)]
 
@@ -405,9 +391,9 @@ class Session(ABC):
         subscription = self._subscriptions.get(type_url)
         if subscription is None:
             if not type_url:
-                raise ProtocolError("INVALID_ARGUMENT", "type_url: must be set on an aggregated stream")
+                raise StreamRefused("INVALID_ARGUMENT", "type_url: must be set on an aggregated stream")
             if len(self._subscriptions) >= TYPES_PER_STREAM_MAX:
-                raise ProtocolError(
+                raise StreamRefused(
                     "RESOURCE_EXHAUSTED",
                     f"type_url: this stream already has {TYPES_PER_STREAM_MAX} types, the maximum",
                 )
@@ -429,8 +415,8 @@ class Session(ABC):
         known = self._resources(subscription.type_url) if subscription.wildcard else ()
         return {*known, *subscription.names, *subscription.has}
 
-    def _flush(self, now: float) -> list[Effect]:
-        """Send what may be sent. Finding nothing to send for one type can unblock another, so repeat until stable."""
+    def tick(self, now: float) -> list[Effect]:
+        """Send noted changes, and those whose wait for an acknowledgement has timed out."""
         effects: list[Effect] = []
         if self._snapshot is None or self._closed:
             return effects
@@ -453,6 +439,7 @@ class Session(ABC):
         for subscription in self._ordered:
             if subscription.rejected.entries:
                 subscription.retry(now)
+        # Finding nothing to send for one type can unblock another, so repeat until stable.
         progress = True
         while progress:
             progress = False

@@ -16,11 +16,11 @@ import zlib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from xds.config_source import StreamRefused
 from xds.encode import routing_of, sotw_response, version_of
 from xds.limits import NAMES_PER_TYPE_MAX
-from xds.proto import msg, parse
 from xds.protocol.rejections import named_in
-from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
+from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, Session
 from xds.protocol.subscription import (
     UNKNOWN,
     Change,
@@ -45,6 +45,8 @@ _PARTLY_REJECTED = "Error adding/updating"
 
 class SotwSession(Session):
     """One stream of StreamAggregatedResources."""
+
+    REQUEST = "envoy.service.discovery.v3.DiscoveryRequest"
 
     def __init__(self, control_plane: str = "") -> None:
         super().__init__(control_plane)
@@ -81,18 +83,12 @@ class SotwSession(Session):
         listed = self._presented.get(ENDPOINT, "").partition(EPOCH_MARK)[2]
         return {part for part in listed.split(".") if ROUTING_MARK in part}
 
-    def _parse(self, data: bytes) -> Any:
-        try:
-            return parse(msg("envoy.service.discovery.v3.DiscoveryRequest"), data)
-        except ValueError as error:
-            raise ProtocolError("INVALID_ARGUMENT", str(error)) from None
-
     def _has_some(self, request: Any) -> bool:
         return bool(request.version_info)
 
     def _subscribe(self, subscription: Subscription, request: Any) -> None:
         if len(request.resource_names) > NAMES_PER_TYPE_MAX:
-            raise ProtocolError(
+            raise StreamRefused(
                 "RESOURCE_EXHAUSTED", f"resource_names: more than {NAMES_PER_TYPE_MAX} names of one type"
             )
         names = set(request.resource_names)

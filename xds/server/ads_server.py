@@ -4,7 +4,7 @@ Handlers read and write encoded messages. Responses are concatenated from encode
 that sharing would be lost if a gRPC library serialized an object for each response.
 
     server = AdsServer(source, admission)
-    await server.start("127.0.0.1:0")        # or pass it accepted connections with `server.protocol(…)`
+    protocol = server.protocol(address)      # for each accepted connection
     ...
     await server.stop()
 
@@ -13,14 +13,12 @@ The same port serves health discovery (health.py), statistics (stat_reports.py) 
 
 import asyncio
 import logging
-import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 
 from xds.config_source import ConfigSource, StreamRefused
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.protocol.delta import DeltaSession
-from xds.protocol.effects import Effect
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
 from xds.server.call_budgets import CallBudgets
@@ -28,7 +26,7 @@ from xds.server.grpc_call import Call
 from xds.server.grpc_connection import ConnectionBudgets, GrpcConnection
 from xds.server.health import HealthSource, HealthStreams
 from xds.server.load_reports import LoadSink, LoadStreams
-from xds.server.quota import Quota, too_many
+from xds.server.quota import Quota
 from xds.server.stream import Observer, Stream, StreamContext
 from xds.server.stream_admission import Admission, Peer
 
@@ -82,56 +80,33 @@ class AdsServer:
         methods: Mapping[str, Method] | None = None,
     ) -> None:
         self._drain_rate = drain_rate
-        self._health = HealthStreams(admission, first_request_timeout, health)
-        self._loads = LoadStreams(admission, first_request_timeout, loads)
         self.budgets = ConnectionBudgets()
         self.cpu = self.budgets.addresses
         self.call_budgets = CallBudgets(admission.token_id, admission.streams_per_token)
         self._quota = Quota()
-        observers = (_QuotaObserver(self._quota), *observers)
-        self._context = StreamContext(source, admission, observers, first_request_timeout)
+        self._context = StreamContext(source, admission, tuple(observers), first_request_timeout)
         self._control_plane = control_plane
         self._streams: dict[int, Stream] = {}
         self._stopping = asyncio.Event()
-        self._server: asyncio.Server | None = None
         self._connections: dict[GrpcConnection, Callable[[], None]] = {}
         self._calls: set[asyncio.Task[None]] = set()
         self._others: set[Call] = set()
+        handlers: Mapping[str, Method] = {
+            f"/{HEALTH_SERVICE}/{HEALTH_METHOD}": HealthStreams(
+                admission, first_request_timeout, health
+            ).serve,
+            f"/{LOAD_SERVICE}/{LOAD_METHOD}": LoadStreams(admission, first_request_timeout, loads).serve,
+            **(methods or {}),
+        }
         self._methods: Mapping[str, Callable[[Call], Awaitable[None]]] = {
             f"/{SERVICE}/{DELTA_METHOD}": partial(self._discover, DeltaSession),
             f"/{SERVICE}/{SOTW_METHOD}": partial(self._discover, SotwSession),
-            f"/{HEALTH_SERVICE}/{HEALTH_METHOD}": lambda call: self._health.serve(
-                call, call.headers, call.address, call.write, partial(self._admit, call)
-            ),
-            f"/{LOAD_SERVICE}/{LOAD_METHOD}": lambda call: self._loads.serve(
-                call, partial(self._admit, call)
-            ),
-            **{path: partial(self._call, method) for path, method in (methods or {}).items()},
+            **{path: partial(self._call, method) for path, method in handlers.items()},
         }
 
     def streams(self) -> Iterator[Stream]:
         """Return an iterator over the open ADS streams that have been admitted."""
         return iter([stream for stream in self._streams.values() if stream.admitted])
-
-    async def start(self, address: str) -> int:
-        """Listen without TLS, and return the bound port, or 0 for a Unix socket.
-
-        Args:
-            address: Either "host:port", where port 0 selects a free port, or "unix:<path>".
-
-        Raises:
-            OSError: The address cannot be bound.
-        """
-        host, _, port = address.rpartition(":")
-        loop = asyncio.get_running_loop()
-        try:
-            if host == "unix":
-                self._server = await loop.create_unix_server(self.protocol, port)
-                return 0
-            self._server = await loop.create_server(self.protocol, host, int(port), backlog=socket.SOMAXCONN)
-        except OSError as error:
-            raise OSError(f"{address}: cannot listen: {error}") from None
-        return int(self._server.sockets[0].getsockname()[1])
 
     def protocol(self, address: str = "", on_lost: Callable[[], None] = lambda: None) -> asyncio.Protocol:
         """Return an asyncio protocol that serves gRPC on one accepted connection.
@@ -147,22 +122,17 @@ class AdsServer:
         return connection
 
     async def stop(self, grace: float = 1.0) -> None:
-        """End all streams, so that the proxies connect to another replica, and stop listening.
+        """End all streams, so that the proxies connect to another replica, and close the connections.
 
         ADS streams are ended at the drain rate, so that the other replicas are not overloaded. The rate is raised if
         that is necessary to finish within `grace` seconds.
         """
         self._stopping.set()
-        self._health.end("UNAVAILABLE", STOPPING)
-        self._loads.end("UNAVAILABLE", STOPPING)
         for call in self._others:
             call.end("UNAVAILABLE", STOPPING)
         await self._drain(grace / 2)
         if self._calls:
             await asyncio.wait(self._calls, timeout=grace / 2)  # so that each proxy receives its status
-        if self._server is not None:
-            self._server.close()
-            self._server = None
         for connection in list(self._connections):
             connection.close()
         for task in self._calls:
@@ -218,42 +188,22 @@ class AdsServer:
 
     async def _discover(self, session: type[Session], call: Call) -> None:
         """Serve one ADS call: pass its requests to a new `Stream` until either side ends it."""
-        if self._quota.full(call.address):
-            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
-        stream = self._open(session, call)
-        try:
-            while _take(stream, await call.read_several()):
-                pass
-            await call.drain()
-        finally:
-            stream.on_close()
-            self._quota.end(stream)
-            del self._streams[stream.id]
 
-    def _open(self, session: type[Session], call: Call) -> Stream:
-        peer = Peer(call.headers, call.address, call.authenticated, partial(self._admit, call))
-        stream = Stream(session(self._control_plane), call, peer, self._context)
-        self._quota.begin(stream, call.address)
-        self._streams[stream.id] = stream
-        return stream
+        def admit(node_id: str) -> None:
+            self._admit(call, node_id)
+            self._quota.admit(call, node_id)
 
-
-class _QuotaObserver:
-    """A stream observer that moves each admitted stream from the quota of its address to that of its proxy."""
-
-    def __init__(self, quota: Quota) -> None:
-        self._quota = quota
-
-    def stream_opened(self, stream: Stream) -> None:
-        assert stream.node is not None
-        self._quota.admit(stream, stream.node.id)
-
-    def stream_effect(self, stream: Stream, effect: Effect) -> None:
-        return
-
-    def stream_closed(self, stream: Stream) -> None:
-        # The stream stays counted until its handler ends, which may wait for a client that does not read.
-        return
+        with self._quota.counting(call, call.address):
+            peer = Peer(call.headers, call.address, call.authenticated, admit)
+            stream = Stream(session(self._control_plane), call, peer, self._context)
+            self._streams[stream.id] = stream
+            try:
+                while _take(stream, await call.read_several()):
+                    pass
+                await call.drain()
+            finally:
+                stream.on_close()
+                del self._streams[stream.id]
 
 
 def _take(stream: Stream, requests: list[bytes]) -> bool:

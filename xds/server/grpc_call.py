@@ -24,32 +24,13 @@ from xds.limits import (
     STREAM_WINDOW_BYTES,
 )
 from xds.server.h2_server import H2Server
+from xds.types import GRPC_STATUSES
 
 _PREFIX = struct.Struct(">BI")
 # With its 9-byte header, a DATA frame of this size fills one TLS record, which takes one system call.
 _DATA_BYTES = FRAME_BYTES - 9
 _HEADER_BYTES = 128  # the memory overhead of one header: two strings and a dict entry
 _HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
-# gRPC's status codes, in the order of their numbers.
-_CODES = (
-    "OK",
-    "CANCELLED",
-    "UNKNOWN",
-    "INVALID_ARGUMENT",
-    "DEADLINE_EXCEEDED",
-    "NOT_FOUND",
-    "ALREADY_EXISTS",
-    "PERMISSION_DENIED",
-    "RESOURCE_EXHAUSTED",
-    "FAILED_PRECONDITION",
-    "ABORTED",
-    "OUT_OF_RANGE",
-    "UNIMPLEMENTED",
-    "INTERNAL",
-    "UNAVAILABLE",
-    "DATA_LOSS",
-    "UNAUTHENTICATED",
-)
 _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 
@@ -75,7 +56,7 @@ class Connection(Protocol):
 
 
 class Call:
-    """The server side of one gRPC call: an asynchronous iterator of its requests, and a `Transport` (stream.py).
+    """The server side of one gRPC call: a reader of its requests, and a `Transport` (stream.py).
 
     Messages are not kept after they have been read or sent. Flow control lets the client send at most one window beyond
     the data that the handler has asked for.
@@ -119,6 +100,11 @@ class Call:
     def is_exhausted(self) -> bool:
         """Whether the client has finished sending, and all its requests have been read."""
         return self._is_half_closed and not self._received
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether either side has ended the call."""
+        return self._is_closed
 
     # --- for the handler -----------------------------------------------------------------------
 
@@ -182,14 +168,6 @@ class Call:
                 return message
         return None
 
-    def __aiter__(self) -> Call:
-        return self
-
-    async def __anext__(self) -> bytes:
-        if (message := await self.read()) is None:
-            raise StopAsyncIteration
-        return message
-
     def send(self, *messages: bytes) -> None:
         """Write responses, and queue the part that the client is not ready to receive.
 
@@ -228,7 +206,7 @@ class Call:
             return
         self.closed()
         text = quote(detail.encode(errors="replace")[:STATUS_BYTES_MAX].strip(), _UNESCAPED)
-        status = (("grpc-status", str(_CODES.index(code))), ("grpc-message", text))
+        status = (("grpc-status", str(GRPC_STATUSES.index(code))), ("grpc-message", text))
         h2 = self._connection.h2
         with contextlib.suppress(ProtocolError):  # the client has closed the stream, too
             h2.send_headers(

@@ -10,7 +10,8 @@ changes. If it has none, it ends the stream, which makes Envoy try another repli
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -22,9 +23,10 @@ from xds.limits import (
     HEALTH_REPORT_PAUSE_S,
     UNVERIFIED_REQUEST_BYTES_MAX,
 )
-from xds.proto import msg, parse
-from xds.protocol.node import node_info
-from xds.server.quota import Quota, too_many
+from xds.proto import msg
+from xds.protocol.requests import node_info, parse_request
+from xds.server.grpc_call import Call
+from xds.server.quota import Quota
 from xds.server.stream_admission import Admission
 
 NO_REQUEST = "stream: no request arrived in time after it was opened"
@@ -35,7 +37,6 @@ _KEPT_BYTES_MAX = 4096
 
 type Statuses = Mapping[str, str]
 """The result of each health check, by cluster name: an envoy.config.core.v3.HealthStatus such as "HEALTHY"."""
-type Send = Callable[[bytes], Awaitable[object]]
 
 
 class HealthHandle(Protocol):
@@ -84,44 +85,6 @@ class NoChecks:
         return None
 
 
-class HealthStream:
-    """The signal by which other code wakes or ends the task that serves one HDS stream. It is hashed by identity."""
-
-    def __init__(self) -> None:
-        self._refusal: StreamRefused | None = None
-        self._woken = asyncio.Event()
-
-    def end(self, code: str, detail: str) -> None:
-        """End the stream with a gRPC status. If this is called again, the first status is kept."""
-        self._refusal = self._refusal or StreamRefused(code, detail)
-        self._woken.set()
-
-    def wake(self) -> None:
-        """Wake the stream's task, so that it sends the proxy's health checks if they have changed."""
-        self._woken.set()
-
-    def raise_if_ended(self) -> None:
-        """Raise StreamRefused if the stream was ended with `end`."""
-        if self._refusal is not None:
-            raise self._refusal
-
-    async def wait(self, until: float) -> bool:
-        """Wait until the stream is woken, or until a time of the event loop. Returns whether that time has come.
-
-        Raises:
-            StreamRefused: The stream was ended with `end`.
-        """
-        loop = asyncio.get_running_loop()
-        timer = loop.call_at(until, self.wake)
-        try:
-            await self._woken.wait()
-        finally:
-            timer.cancel()
-        self._woken.clear()
-        self.raise_if_ended()
-        return loop.time() >= until
-
-
 class HealthStreams:
     """The HDS streams of one server. They are authenticated, but unlike ADS streams do not register their proxies."""
 
@@ -134,66 +97,42 @@ class HealthStreams:
         self._source = source if source is not None else NoChecks()
         self._timeout_s = first_request_timeout
         self._quota = Quota()
-        self._open: dict[HealthStream, None] = {}
 
-    def __len__(self) -> int:
-        """Return the number of open HDS streams."""
-        return len(self._open)
-
-    async def serve(
-        self,
-        requests: AsyncIterator[bytes],
-        headers: Mapping[str, str],
-        address: str,
-        send: Send,
-        on_admitted: Callable[[str], None] = lambda node_id: None,
-    ) -> None:
-        """Authenticate one HDS stream, and serve it until the client ends it.
+    async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
+        """Authenticate one HDS stream, and serve it until it ends.
 
         Args:
-            address: The client's IP address, or "" if it is unknown.
             on_admitted: Called with the node ID once the proxy is authenticated.
 
         Raises:
             StreamRefused: The stream must end with this error status.
         """
-        if self._quota.full(address):
-            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(address))
-        stream = HealthStream()
-        self._open[stream] = None
-        self._quota.begin(stream, address)
-        try:
-            node = await self._node(requests)
+        with self._quota.counting(call, call.address):
+            node = await self._node(call)
             await self._freshness.confirm()  # first, because a stale view may lack the token's signing key
-            await self._authenticator.admit(node, headers)
-            admitted = AdmittedHeaders(headers)
+            await self._authenticator.admit(node, call.headers)
+            admitted = AdmittedHeaders(call.headers)
             on_admitted(node.id)
-            self._quota.admit(stream, node.id)
-            handle = self._source.connect(replace(node, address=address), stream.wake)
-            try:
-                with self._watch_token(node, headers, stream.end):
-                    await race(
-                        _send_checks(stream, handle, send, lambda: self._authenticator.admit(node, admitted)),
-                        self._receive_reports(stream, handle, requests),
-                    )
-            finally:
-                handle.close()
-        finally:
-            self._quota.end(stream)
-            del self._open[stream]
+            self._quota.admit(call, node.id)
+            changed = asyncio.Event()
+            handle = self._source.connect(replace(node, address=call.address), changed.set)
+            with closing(handle), self._watch_token(node, call.headers, call.end):
+                await race(
+                    _send_checks(call, handle, changed, lambda: self._authenticator.admit(node, admitted)),
+                    self._receive_reports(call, handle),
+                )
 
-    async def _receive_reports(
-        self, stream: HealthStream, handle: HealthHandle, requests: AsyncIterator[bytes]
-    ) -> None:
+    async def _receive_reports(self, call: Call, handle: HealthHandle) -> None:
         """Pass a proxy's reports to its handle, until the client has finished."""
         clock = asyncio.get_running_loop().time
         last_data, last_at = b"", -math.inf
         reported: Statuses = {}
-        while data := await anext(requests, b""):
+        while data := await call.read():
             # Throttle a client that reports continuously. Flow control then slows its sending.
             if (pause_s := last_at + HEALTH_REPORT_PAUSE_S - clock()) > 0:
                 await asyncio.sleep(pause_s)
-            stream.raise_if_ended()
+            if call.is_closed:  # its token may have been revoked meanwhile
+                return
             before = reported
             if data != last_data:
                 reported = _statuses_in(data)
@@ -202,42 +141,42 @@ class HealthStreams:
             if reported != before:
                 await self._freshness.confirm()
 
-    def end(self, code: str, detail: str) -> None:
-        """End all HDS streams with a gRPC status."""
-        for stream in list(self._open):
-            stream.end(code, detail)
-
-    async def _node(self, requests: AsyncIterator[bytes]) -> NodeInfo:
+    async def _node(self, call: Call) -> NodeInfo:
         """Wait for the first request, and return its node. Raises StreamRefused if it is late or invalid."""
-        reading = asyncio.ensure_future(anext(requests, b""))
+        reading = asyncio.ensure_future(call.read())
         try:
             # Wait in several steps: a busy event loop may run the timer before it reads a request that has arrived.
             for _ in range(FIRST_REQUEST_CHECKS):
                 await asyncio.wait([reading], timeout=self._timeout_s / FIRST_REQUEST_CHECKS)
                 if reading.done():
-                    return _node_of(reading.result())
+                    return node_info(_message_in(reading.result() or b"").health_check_request.node)
         finally:
             reading.cancel()
         raise StreamRefused("DEADLINE_EXCEEDED", NO_REQUEST)
 
 
 async def _send_checks(
-    stream: HealthStream, handle: HealthHandle, send: Send, admit: Callable[[], Awaitable[None]]
+    call: Call, handle: HealthHandle, changed: asyncio.Event, admit: Callable[[], Awaitable[None]]
 ) -> None:
-    """Send a proxy's health checks whenever they change, until its stream is ended.
+    """Send a proxy's health checks whenever they change, until this task is cancelled.
 
     Args:
+        changed: Set when the checks may have changed.
         admit: Checks the token again. It is called periodically, because the proxy's Dataplane may have got tags that
             the token does not cover.
     """
     sent: bytes | None = None
     admit_at = _next_admission_at()
     while True:
+        changed.clear()
         wanted = handle.specifier()
         if wanted is not None and wanted != sent:
-            await send(wanted)
+            await call.write(wanted)
             sent = wanted
-        if await stream.wait(admit_at):
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(admit_at):
+                await changed.wait()
+        if asyncio.get_running_loop().time() >= admit_at:
             await admit()
             admit_at = _next_admission_at()
 
@@ -251,21 +190,7 @@ def _message_in(data: bytes) -> Any:
     """Decode an HDS request. Raises StreamRefused if it is too long or malformed."""
     if len(data) > UNVERIFIED_REQUEST_BYTES_MAX:
         raise StreamRefused("RESOURCE_EXHAUSTED", f"request: exceeds {UNVERIFIED_REQUEST_BYTES_MAX} bytes")
-    try:
-        return parse(msg("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse"), data)
-    except ValueError as error:
-        raise StreamRefused("INVALID_ARGUMENT", str(error)) from None
-
-
-def _node_of(data: bytes) -> NodeInfo:
-    """Return the node in a stream's first request. Raises StreamRefused if it is missing or invalid."""
-    node = _message_in(data).health_check_request.node
-    if not node.id:
-        raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
-    try:
-        return node_info(node)
-    except ValueError as error:
-        raise StreamRefused("RESOURCE_EXHAUSTED", str(error)) from None
+    return parse_request("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse", data)
 
 
 def _statuses_in(data: bytes) -> Statuses:

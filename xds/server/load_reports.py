@@ -7,14 +7,16 @@ Thousands of these streams are idle most of the time, so none keeps its last mes
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from typing import Any, NamedTuple, Protocol
 
 from mesh.proxies.types import PROBE_CATEGORY
-from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
+from xds.config_source import AdmittedHeaders, NodeInfo
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
-from xds.proto import duration, msg, parse, serialize
+from xds.proto import duration, msg, serialize
+from xds.protocol.requests import node_id_of, parse_request
 from xds.server.grpc_call import Call
-from xds.server.quota import Quota, too_many
+from xds.server.quota import Quota
 from xds.server.stat_reports import read_request
 from xds.server.stream_admission import Admission
 
@@ -91,6 +93,10 @@ class _Stream:
             )
             self.call.send(serialize(response))
 
+    def close(self) -> None:
+        if self.handle is not None:
+            self.handle.close()
+
 
 class LoadStreams:
     """The LRS streams of one server. They are authenticated, but unlike ADS streams do not register their proxies."""
@@ -101,7 +107,6 @@ class LoadStreams:
         self._sink = sink
         self._watch_token = admission.watch_token
         self._quota = Quota()
-        self._open: set[Call] = set()
 
     async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
         """Authenticate one LRS stream, and serve it until it ends.
@@ -112,12 +117,8 @@ class LoadStreams:
         Raises:
             StreamRefused: The stream must end with this error status.
         """
-        if self._quota.full(call.address):
-            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
         stream, clock = _Stream(call), asyncio.get_running_loop().time
-        self._open.add(call)
-        self._quota.begin(call, call.address)
-        try:
+        with self._quota.counting(call, call.address), closing(stream):
             node = await self._start(stream, on_admitted)
             with self._watch_token(node, call.headers, call.end):
                 last = clock()
@@ -125,27 +126,15 @@ class LoadStreams:
                     if clock() - last < LOAD_REPORT_PAUSE_S:  # flow control then slows the client down
                         await asyncio.sleep(LOAD_REPORT_PAUSE_S)
                     last = clock()
-        finally:
-            if stream.handle is not None:
-                stream.handle.close()
-                stream.handle = None
-            self._quota.end(call)
-            self._open.remove(call)
-
-    def end(self, code: str, detail: str) -> None:
-        """End all LRS streams with a gRPC status."""
-        for call in self._open:
-            call.end(code, detail)
 
     async def _start(self, stream: _Stream, on_admitted: Callable[[str], None]) -> NodeInfo:
         """Authenticate a stream by its first request, and return its node.
 
         If Envoy has had an earlier stream, that request also contains a report, which is delivered.
         """
-        request = _decoded(await read_request(stream.call, LOAD_REPORT_BYTES_MAX, self._timeout_s))
-        node = NodeInfo(request.node.id)
-        if not node.id:
-            raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
+        data = await read_request(stream.call, LOAD_REPORT_BYTES_MAX, self._timeout_s)
+        request = parse_request(REQUEST, data)
+        node = NodeInfo(node_id_of(request.node))
         await self._authenticator.admit(node, stream.call.headers)
         on_admitted(node.id)
         self._quota.admit(stream.call, node.id)
@@ -161,7 +150,7 @@ class LoadStreams:
             return False
         if stream.handle is not None and stream.handle.has_changed():
             await self._authenticator.admit(node, AdmittedHeaders(stream.call.headers))
-        _deliver(stream, _decoded(without_node(data)))
+        _deliver(stream, parse_request(REQUEST, without_node(data)))
         return True
 
 
@@ -187,13 +176,6 @@ def without_node(data: bytes) -> bytes:
             if byte < 0x80:
                 return data[position + 2 + length :]
     return data
-
-
-def _decoded(data: bytes) -> Any:
-    try:
-        return parse(msg(REQUEST), data)
-    except ValueError as error:
-        raise StreamRefused("INVALID_ARGUMENT", str(error)) from None
 
 
 def _loads(clusters: Any) -> Iterator[Load]:

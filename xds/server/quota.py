@@ -7,9 +7,12 @@ broken connections are detected. The newest stream is the live one, so the oldes
 
 import logging
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Protocol
 
 from raftmesh_base.slots import network_of
+from xds.config_source import StreamRefused
 from xds.limits import STREAMS_PER_PROXY_MAX, UNADMITTED_PER_ADDRESS_MAX
 
 log = logging.getLogger(__name__)
@@ -42,6 +45,18 @@ class Quota:
     def __len__(self) -> int:
         """Return the number of counted streams, admitted or not."""
         return len(self._addresses) + len(self._nodes)
+
+    @contextmanager
+    def counting(self, stream: Endable, address: str) -> Iterator[None]:
+        """Count a new stream while the block runs. Raises StreamRefused if its address has reached the limit."""
+        if self.full(address):
+            detail = f"{address}: too many streams from this address wait for admission; retry later"
+            raise StreamRefused("RESOURCE_EXHAUSTED", detail)
+        self.begin(stream, address)
+        try:
+            yield
+        finally:
+            self.end(stream)
 
     def full(self, address: str) -> bool:
         """Return whether an address has reached its limit of unadmitted streams. An unknown address ("") never has."""
@@ -84,8 +99,3 @@ class Quota:
             self._unadmitted[address] -= 1
             if not self._unadmitted[address]:
                 del self._unadmitted[address]
-
-
-def too_many(address: str) -> str:
-    """Return the error message for a client whose address has too many streams that wait for admission."""
-    return f"{address}: too many streams from this address wait for admission; retry later"

@@ -11,10 +11,11 @@ from chaos.waiting import eventually
 from kube.api.client import Api, ApiFailure
 from kube.api.objects import ApiKind
 from kube.gateway_api.objects import GATEWAY_CLASS
-from kube.resources.crds import CUSTOM_KINDS, definitions
+from kube.resources.crds import CUSTOM_KINDS
 from raftmesh.cli.chart.install import render
 from raftmesh_base import yaml_loader
 from raftmesh_base.json_types import Json
+from scripts.reference.crds import definitions
 
 _RBAC = "rbac.authorization.k8s.io"
 

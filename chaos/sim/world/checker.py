@@ -17,7 +17,7 @@ from chaos.sim.world.invariants import (
     TwoLeaders,
 )
 from raftstore.codec import decode_revision
-from raftstore.consensus.core import LEADER
+from raftstore.consensus.engine import LEADER
 from raftstore.state.trail import LISTED
 from raftstore.types import Key
 

@@ -21,7 +21,8 @@ from chaos.sim.world.replica import (
     SimDirectory,
     address_of,
 )
-from raftstore.consensus.node import Node, SnapshotMeta
+from raftstore.consensus.core_start import SnapshotMeta
+from raftstore.consensus.node import Node
 from raftstore.driver.interface import Lane
 from raftstore.driver.procedures import Steps
 from raftstore.errors import DiskFull, StoreError

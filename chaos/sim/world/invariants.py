@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from chaos.sim.world.committed_log import CommittedLog
-from raftstore.consensus.node import SnapshotMeta
+from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.errors import StoreError
 from raftstore.state.machine import Applied
 

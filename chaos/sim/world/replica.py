@@ -14,11 +14,14 @@ from chaos.sim.world.coverage import Reached
 from chaos.sim.world.disk import SimDisk
 from chaos.sim.world.driver import TimerOrder, VirtualDriver
 from chaos.sim.world.machine import SimMachine
+from raftstore.consensus.core_start import SnapshotMeta
+from raftstore.consensus.engine import LEADER
 from raftstore.consensus.leader_steps import LeaderSteps
-from raftstore.consensus.node import LEADER, Node, SnapshotMeta
+from raftstore.consensus.node import Node
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.driver.interface import Address
-from raftstore.log.group_commit import GroupCommit, ReplicaWal
+from raftstore.log.group_commit import GroupCommit
+from raftstore.log.wal import Wal
 from raftstore.net.sockets import host_port
 from raftstore.replica.core import ReplicaCore
 from raftstore.replica.snapshots.compaction import Compactor
@@ -57,7 +60,7 @@ class Platform(Protocol):
     def readmitted(self) -> None: ...
 
 
-class ObservedWal(ReplicaWal):
+class ObservedWal(Wal):
     """The production log, with callbacks for written entries and truncation."""
 
     on_add: Callable[[int, int, int, bytes], None]

@@ -2,15 +2,15 @@
 
 import base64
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import INDEX, view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Reply, read_body, route
+from cp.api.routing import read_body, route
 from cp.auth.rights import Right, Scope
 from cp.auth.token_claims import InvalidToken
 from cp.auth.tokens import unverified_claims
@@ -21,7 +21,7 @@ from cp.limits import WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
-from cp.write.operations import DeleteOp, Expect, Operation, PutOp
+from cp.write.operations import DeleteOp, Expect, PutOp
 from cp.write.writer import Origin
 from cp.zones.enrollment.client import request_enrollment
 from cp.zones.enrollment.meshes import make_offer, revocation_notices, unfinished_rollouts
@@ -41,7 +41,6 @@ from mesh.resource import ResourceKey
 from mesh.transactions import require_unchanged
 from mesh.view import View
 from raftmesh_api.endpoint import Empty
-from raftmesh_api.headers import INDEX_HEADER
 from raftmesh_api.transport.join_token import InvalidJoinToken, parse_join_token
 from raftmesh_api.zones import (
     CHECK_GLOBAL_LINK,
@@ -80,14 +79,15 @@ async def check_global_link(request: web.Request, context: Context) -> Empty:
 
 
 @route(JOIN_GLOBAL, right=Right.OPERATE, tag="zones")
-async def join_global(request: web.Request, context: Context) -> Reply[Empty]:
+async def join_global(request: web.Request, context: Context) -> Empty:
     """Join Global, without a restart.
 
     The same check comes first. `cluster` in the body is the id of Global.
     """
     link, token = await _read_link(request, context)
     await _check(context, link, token)
-    return await _record_link(context, origin_of(request, context), link, token)
+    request[INDEX] = await _record_link(context, origin_of(request, context), link, token)
+    return Empty()
 
 
 @route(ENROLL_ZONE, right=Right.OPERATE, tag="zones")
@@ -164,17 +164,16 @@ def _global_secret(name: str, value: str) -> dict[str, str]:
     return {"type": "GlobalSecret", "name": name, "data": base64.b64encode(value.encode()).decode()}
 
 
-async def _record_link(context: Context, origin: Origin, link: GlobalLink, token: str) -> Reply[Empty]:
-    """Hand this zone's shared resources over to Global, and store the link, which the leader then follows."""
+async def _record_link(context: Context, origin: Origin, link: GlobalLink, token: str) -> int:
+    """Hand this zone's shared resources over to Global, and store the link for the leader. Return its log index."""
 
     def handed_over(view: View) -> list[CopyChange]:
         return [*named_as_by_global(view), *returned_on_joining(view, link.cluster)]
 
     unchanged = require_unchanged(await context.live.confirmed(), GLOBAL_LINK.key())
     await _change(context, origin.actor, handed_over, JOINING, unchanged)
-    return await _write(
-        context, origin, [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
-    )
+    operations = [PutOp(_global_secret(TOKEN, token)), PutOp(GLOBAL_LINK.document(link))]
+    return (await context.resources.write(operations, origin)).index
 
 
 @route(LEAVE_GLOBAL, right=Right.OPERATE, tag="zones")
@@ -189,7 +188,7 @@ async def leave_global(request: web.Request, context: Context) -> Empty:
         *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
     )
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
-        await _write(context, origin, operations)
+        await context.resources.write(operations, origin)
 
     def kept(view: View) -> list[CopyChange]:
         return kept_on_leaving(view, control_plane_of(context.config, view))
@@ -229,11 +228,6 @@ async def _change(
     raise Problem(
         409, "Conflict", f"write conflict: resources changed during all {WRITE_RACES_MAX} attempts; retry"
     )
-
-
-async def _write(context: Context, origin: Origin, operations: Sequence[Operation]) -> Reply[Empty]:
-    written = await context.resources.write(operations, origin)
-    return Reply(Empty(), 200, {INDEX_HEADER: str(written.index)})
 
 
 def _require_no_setting(context: Context) -> None:

@@ -11,14 +11,13 @@ from aiohttp import web
 from cp.api.administration.proxy_access import enforcement_warnings
 from cp.api.administration.revocation_lists import TITLE, ListWriter
 from cp.api.administration.revocation_targets import missed_target
-from cp.api.administration.token_holders import until_refused
+from cp.api.administration.token_holders import holders_in, until_refused
 from cp.api.context import Context
 from cp.api.requests.auditing import audit_request
-from cp.api.requests.auth import claims_of, token_of, user_of
-from cp.api.requests.kinds import may_see
+from cp.api.requests.auth import claims_of, requester_of, token_of, user_of
 from cp.api.routing import read_body, route
 from cp.auth.builtin_roles import MESH_OWNER, PREFIX
-from cp.auth.issued.holders import Holder, holders
+from cp.auth.issued.holders import Holder
 from cp.auth.issued.obtained import (
     descendants,
     describe_decisions,
@@ -105,19 +104,13 @@ async def _miss(request: web.Request, context: Context, asked: TokenRevocation, 
     view = await context.live.confirmed()
     if keys.mesh and MESH.get(view, "", keys.mesh) is None:
         return ""  # the write reports it
-    departed = list(context.live.history.departed)
-    zone = "" if context.config.mode == "global" else context.zone
-    meshes = [] if keys == USER else [mesh.name for mesh in MESH.list(view) if keys.mesh in ("", mesh.name)]
-    found = await asyncio.to_thread(
-        lambda: [holder for mesh in meshes for holder in holders(view, departed, mesh, zone)]
-    )
-    found = [holder for holder in found if holder.insight.mesh == keys.mesh]
+    found = [] if keys == USER else await holders_in(context, view, {keys.mesh})
     token = ISSUED_TOKEN.get(view, asked.id)
     # The holder of a mesh's key can sign a token with the ID of another.
     is_in_use = any(credential_in(holder.insight).id == asked.id for holder in found)
     if token is not None and keys_of(token) != keys and not is_in_use:
         own_list = keys_of(token).revocation_lists[0]
-        if may_see(request, context, KINDS[own_list.kind], own_list):
+        if requester_of(request, context).may_see(own_list):
             return (
                 f"id: the recorded token has another type or mesh; run `raftmesh revoke token --id {token.id}`. "
                 "If you mean another token with the same ID, add --unrecorded"
@@ -368,9 +361,7 @@ async def _remaining_resources(request: web.Request, context: Context, users: se
             keys.update(ResourceKey(*change.key) for change in revision.changes if not revision.copied_by)
     written = sorted(key for key in keys if context.live.view.get(*key) is not None)
     # Kinds without a path are internal records and silences, which have warnings of their own.
-    visible = [
-        key for key in written if KINDS[key.kind].path and may_see(request, context, KINDS[key.kind], key)
-    ]
+    visible = [key for key in written if KINDS[key.kind].path and requester_of(request, context).may_see(key)]
     warnings = []
     if visible:
         names = some_of([f"{key.kind} {key.name}" for key in visible], _NAMES_SHOWN)

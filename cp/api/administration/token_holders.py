@@ -20,6 +20,17 @@ _POLL_S = 0.1
 _NAMES_SHOWN = 50
 
 
+async def holders_in(context: Context, view: View, meshes: set[str]) -> list[Holder]:
+    """Return the instances that have tokens of these meshes, or zone tokens for the mesh ""."""
+    departed = list(context.live.history.departed)
+    zone = "" if context.config.mode == "global" else context.zone
+    names = [mesh.name for mesh in MESH.list(view) if "" in meshes or mesh.name in meshes]
+    found = await asyncio.to_thread(
+        lambda: [holder for mesh in names for holder in holders(view, departed, mesh, zone)]
+    )
+    return [holder for holder in found if holder.insight.mesh in meshes]
+
+
 async def until_refused(context: Context, tokens: Revocations, meshes: set[str]) -> list[Holder]:
     """Return the holders of revoked tokens, once the certificates of all that have no other token are revoked.
 
@@ -30,17 +41,8 @@ async def until_refused(context: Context, tokens: Revocations, meshes: set[str])
     Raises:
         Problem: Some certificates are still valid.
     """
-    view, departed = context.live.view, list(context.live.history.departed)
-    zone = "" if context.config.mode == "global" else context.zone
-    names = [mesh.name for mesh in MESH.list(view) if "" in meshes or mesh.name in meshes]
-    found = await asyncio.to_thread(
-        lambda: [holder for mesh in names for holder in holders(view, departed, mesh, zone)]
-    )
-    found = [
-        holder
-        for holder in found
-        if holder.insight.mesh in meshes and tokens.covers(credential_in(holder.insight).claims)
-    ]
+    found = await holders_in(context, context.live.view, meshes)
+    found = [holder for holder in found if tokens.covers(credential_in(holder.insight).claims)]
     loop = asyncio.get_running_loop()
     deadline = loop.time() + _WAIT_S
     while True:

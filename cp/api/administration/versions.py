@@ -1,5 +1,6 @@
 """Endpoints of upgrades, for administrators."""
 
+import asyncio
 from itertools import islice
 
 from aiohttp import web
@@ -12,7 +13,13 @@ from cp.auth.rights import Right
 from cp.http_errors import Problem
 from cp.limits import INDEX_WAIT_S
 from cp.migrations.startup import needs_migration
-from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
+from cp.runtime.view.cluster_version import (
+    target_of,
+    unfinished_zone,
+    upgrade_blockers,
+    upgrade_txn,
+    zones_below,
+)
 from cp.trail.keeper import Keeper
 from cp.trail.segments import UPGRADED
 from mesh.analysis.status.pending_precedence import pending_policies
@@ -26,6 +33,7 @@ from raftstore.types import Delete, Key, Put, Txn, VersionIs
 async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgrade:
     """Raise the cluster version, once all replicas support it; older releases are refused afterwards.
 
+    On Global, all raftmesh zones must have finished first.
     Idempotent. A replica that is replaced by an older build at this very moment is refused afterwards.
     """
     actor = user_of(request, context).name
@@ -39,7 +47,7 @@ async def finish_upgrade(request: web.Request, context: Context) -> FinishedUpgr
             "the data is not migrated yet; retry when the replica is ready",
         )
     if target > before:
-        if blockers := upgrade_blockers(status):
+        if blockers := upgrade_blockers(status) or await _zone_blockers(context, target):
             raise Problem(409, "Could not finish the upgrade", "; ".join(blockers))
         txn = upgrade_txn(view, target, actor, "the upgrade is finished")
         if before < Feature.AUDIT_TRAIL.version <= target:
@@ -67,6 +75,16 @@ async def discard_unreadable(request: web.Request, context: Context) -> Discarde
         )
     names = ["/".join(filter(None, key)) for key in chosen]
     return DiscardedRecords(deleted=names, remaining=len(context.live.unreadable))
+
+
+async def _zone_blockers(context: Context, target: int) -> list[str]:
+    """Return a message with the remedy for each zone that has not reached a cluster version."""
+    live, clock = context.live, asyncio.get_running_loop().time
+    # The report of a zone that has just finished may still be on its way into the log.
+    deadline = clock() + INDEX_WAIT_S
+    while (links := zones_below(context.config, live.view, target)) and clock() < deadline:
+        await live.wait_for(live.index + 1, deadline - clock())
+    return [unfinished_zone(link) for link in links]
 
 
 async def _commit(context: Context, txn: Txn) -> None:

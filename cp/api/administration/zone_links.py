@@ -1,23 +1,21 @@
 """The links between zones and Global, as any replica of either side knows them (kds/link_status.py)."""
 
 import ipaddress
-from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import INDEX, view_for
 from cp.api.resources.crud import origin_of
-from cp.api.routing import Reply, route
+from cp.api.routing import route
 from cp.api.schemas import READ, schema_of
 from cp.auth.rights import Right
 from cp.confirmations import zones
 from cp.http_errors import Problem, not_found, not_valid
 from cp.net.request_body import read_object
-from cp.write.operations import Expect, Operation, PutOp
-from cp.write.writer import Origin
+from cp.write.operations import Expect, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.links import known_links, public_state, why_waiting
 from kds.events.limits import PROBLEMS_MAX
@@ -29,6 +27,7 @@ from kds.link_status import (
 )
 from kds.rules.sharing import list_withheld
 from mesh.errors import FieldError
+from mesh.formats.structural import from_msgspec
 from mesh.records import (
     ZONE_PERMISSIONS,
 )
@@ -37,7 +36,6 @@ from mesh.records.links import Problem as LinkProblem
 from mesh.records.permissions import Permissions
 from mesh.view import View
 from raftmesh_api.endpoint import Empty
-from raftmesh_api.headers import INDEX_HEADER
 from raftmesh_api.zones import (
     CHANGE_PERMISSIONS,
     GET_ZONE_LINK,
@@ -70,26 +68,29 @@ async def get_zone_link(request: web.Request, context: Context, zone: str) -> Zo
 
 
 @route(CHANGE_PERMISSIONS, right=Right.OPERATE, tag="zones", body=schema_of(ZonePermissions))
-async def change_permissions(request: web.Request, context: Context) -> Reply[ZonePermissions]:
+async def change_permissions(request: web.Request, context: Context) -> ZonePermissions:
     """Change what a zone may do; fields that are left out stay as they are."""
     zone, body = _zone_of_global(request, context), await read_object(request)
     view = await view_for(request, context)
     before, stored = permissions_of(view, zone), ZONE_PERMISSIONS.stored(view, zone)
     after = _changed(before, body)
-    operations: list[Operation] = []
+    origin = origin_of(request, context)
     if after != before:
         expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
-        operations.append(PutOp(ZONE_PERMISSIONS.document(after, zone), expect=expect))
-    return await _write(context, origin_of(request, context), operations, after)
+        put = PutOp(ZONE_PERMISSIONS.document(after, zone), expect=expect)
+        request[INDEX] = (await context.resources.write([put], origin)).index
+    return after
 
 
 @route(TAKE_OVER_ZONE, right=Right.OPERATE, tag="zones")
-async def take_over(request: web.Request, context: Context) -> Reply[Empty]:
+async def take_over(request: web.Request, context: Context) -> Empty:
     """Let Global serve a zone without a review, as `migrate` and `zone join` do after copying its resources."""
     zone = _zone_of_global(request, context)
     view = await view_for(request, context)
-    operations = list(zones.take_over(view, zone))
-    return await _write(context, origin_of(request, context), operations, Empty())
+    origin = origin_of(request, context)
+    if operations := list(zones.take_over(view, zone)):
+        request[INDEX] = (await context.resources.write(operations, origin)).index
+    return Empty()
 
 
 def _zone_of_global(request: web.Request, context: Context) -> str:
@@ -100,15 +101,6 @@ def _zone_of_global(request: web.Request, context: Context) -> str:
         reason = "must consist of at most 63 lower case alphanumeric characters or '-'"
         raise not_valid(TITLE, [FieldError("zone", reason)])
     return zone
-
-
-async def _write[ResponseT](
-    context: Context, origin: Origin, operations: Sequence[Operation], body: ResponseT
-) -> Reply[ResponseT]:
-    if not operations:
-        return Reply(body)
-    written = await context.resources.write(operations, origin)
-    return Reply(body, headers={INDEX_HEADER: str(written.index)})
 
 
 def _link(context: Context, view: View, zone: str) -> LinkStatus:
@@ -148,8 +140,7 @@ def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
     try:
         after = msgspec.convert(fields | body, Permissions)
     except msgspec.ValidationError as error:
-        reason, _, path = str(error).partition(" - at `$.")
-        raise not_valid(TITLE, [FieldError(path.rstrip("`"), reason)]) from None
+        raise not_valid(TITLE, [from_msgspec(error, "")]) from None
     for name, items in (("from", after.networks), ("meshes", after.meshes)):
         if len(items) > LISTED_MAX:
             raise not_valid(TITLE, [FieldError(name, f"must have at most {LISTED_MAX} items")])

@@ -22,10 +22,6 @@ type Hidden = Callable[[Resource], Hide]
 _PLACEHOLDER = HIDDEN.encode()
 
 
-def _everything(resource: Resource) -> Hide:
-    return Hide.ALL
-
-
 def with_failure(text: bytes, failure: Failure | None) -> bytes:
     """Add the condition `Derived` to a resource's JSON if deriving configuration from it has failed.
 
@@ -77,8 +73,8 @@ class Documents:
         total: int,
         resources: Iterable[Resource],
         following: str | None,
-        hidden: Hidden = _everything,
-        failures: Mapping[ResourceKey, Failure] | None = None,
+        hidden: Hidden,
+        failures: Mapping[ResourceKey, Failure],
     ) -> web.Response:
         """Return one page of a resource list, in the format of Kuma's API.
 

@@ -112,11 +112,11 @@ class Redaction:
             binding.needed_rights(WriteContext(view, self._config), edit),
             needed_secrets(edit, self._config, is_strict=is_strict(self._config, view)),
         )
-        return all(self._requester.may_see(KINDS[secret.kind], secret) for secret, _ in needed)
+        return all(self._requester.may_see(secret) for secret, _ in needed)
 
     def _may_read_secrets(self, mesh: str) -> bool:
         """Return whether the user may read all Secrets of a mesh; for "", those of all meshes."""
-        return self._requester.may_see(KINDS["Secret"], ResourceKey("Secret", mesh, ""))
+        return self._requester.may_see(ResourceKey("Secret", mesh, ""))
 
     def _signs(self, secret: Resource) -> bool:
         """Return whether a Secret has a key for tokens or that of a CA, even of one that the mesh does not use now."""

@@ -14,13 +14,13 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import mesh_view
 from cp.api.requests.redaction import Scrub, envoy_redaction_for
 from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
 from cp.auth.rights import Right, Scope
-from cp.http_errors import Problem, bad_parameter, not_found
+from cp.http_errors import Problem, bad_parameter, not_allowed, not_found
 from cp.net.fetch import read_at_most
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
@@ -39,25 +39,21 @@ class Aspect:
     """One endpoint of Envoy's admin API.
 
     Attributes:
-        parameters: Envoy's name and the allowed values for each of our query parameters. `true` is sent as the name
-            without a value, as Envoy expects.
+        parameters: The allowed values of each query parameter. `true` is sent as the name without a value, as Envoy
+            expects.
     """
 
     path: str
     right: Look
-    parameters: dict[str, tuple[str, tuple[str, ...]]]
+    parameters: dict[str, tuple[str, ...]]
 
 
 _FLAG = ("true", "false")
 _DEFAULTS = {"usedonly": "true"}  # as in Kuma
 ASPECTS = {
-    "xds": Aspect("/config_dump", "VIEW_CONFIG_DUMP", {"include_eds": ("include_eds", _FLAG)}),
-    "stats": Aspect(
-        "/stats",
-        "VIEW_STATS",
-        {"format": ("format", ("text", "json", "prometheus")), "usedonly": ("usedonly", _FLAG)},
-    ),
-    "clusters": Aspect("/clusters", "VIEW_CLUSTERS", {"format": ("format", ("text", "json"))}),
+    "xds": Aspect("/config_dump", "VIEW_CONFIG_DUMP", {"include_eds": _FLAG}),
+    "stats": Aspect("/stats", "VIEW_STATS", {"format": ("text", "json", "prometheus"), "usedonly": _FLAG}),
+    "clusters": Aspect("/clusters", "VIEW_CLUSTERS", {"format": ("text", "json")}),
 }
 _PROXY_PATHS = {
     "/meshes/{mesh}/dataplanes/{name}": "Dataplane",
@@ -174,9 +170,7 @@ async def _find_proxy(request: web.Request, context: Context, aspect: Aspect) ->
     key = _proxy_key(request)
     context.access.authorize_inspection(user_of(request, context), aspect.right, key)
     _query(request, aspect)  # an invalid parameter is reported before a missing proxy
-    view = await view_for(request, context)
-    if key.mesh and view.get("Mesh", "", key.mesh) is None:
-        raise not_found("Failed to retrieve Mesh")
+    view = await mesh_view(request, context)
     proxy = view.get(*key)
     if proxy is None:
         raise not_found(f"Could not retrieve {key.kind}")
@@ -232,14 +226,14 @@ def _whole_response(found: bytes) -> web.Response:
 def _query(request: web.Request, aspect: Aspect) -> dict[str, str]:
     """The query string for Envoy. Raises Problem."""
     query = {}
-    for name, (envoys, allowed) in aspect.parameters.items():
+    for name, allowed in aspect.parameters.items():
         value = request.query.get(name, _DEFAULTS.get(name))
         if value is None or value == "false":
             continue
         if value == "" and allowed is _FLAG:
             value = "true"
         if value not in allowed:
-            raise bad_parameter(name, f"{value[:40]!r} is not allowed; allowed: {', '.join(allowed)}")
+            raise not_allowed(name, value, allowed)
         if value != "text":
-            query[envoys] = "" if value == "true" else value
+            query[name] = "" if value == "true" else value
     return query

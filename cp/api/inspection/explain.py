@@ -19,24 +19,20 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.events import event_body
-from cp.api.inspection.proxy_config import shadow_of
-from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import view_for
+from cp.api.inspection.proxy_config import find_configured
+from cp.api.requests.parameters import flag
 from cp.api.requests.redaction import Scrub, envoy_redaction_for
 from cp.api.requests.scope import in_scope
 from cp.api.routing import JsonReply, route
 from cp.api.schemas import READ, SHADOW, TEXT, one_of, query
 from cp.auth.rights import Right, Scope
-from cp.http_errors import Problem, bad_parameter, not_found
+from cp.http_errors import Problem, bad_parameter, not_allowed, not_found
 from cp.runtime.settings.federation import zone_name
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
-from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
-from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.proxies.insights import recorded_metadata
-from mesh.quarantine.substitutes import effective
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh_api.inspection import EXPLAIN_PROXY, Explanation
@@ -116,16 +112,8 @@ async def explain_proxy(
     request: web.Request, context: Context, mesh: str, name: str
 ) -> JsonReply[Explanation]:
     """Which policies and resources determine a proxy's configuration."""
-    proxy = ResourceKey("Dataplane", mesh, name)
-    context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
-    if context.config.mode == "global":
-        raise Problem(
-            405,
-            "Method not allowed",
-            "a proxy is configured by its zone's control plane; send the request there",
-        )
-    view = effective(await view_for(request, context))
-    question = _question(request, context, view, await envoy_redaction_for(request, context))
+    view, dataplane = await find_configured(request, context, mesh, name)
+    question = _question(request, context, view, dataplane, await envoy_redaction_for(request, context))
     async with context.services.get_or_create(Queue).next():
         body = await asyncio.to_thread(_build_response, question)
     # A commit may span meshes, and a policy in the wrong mesh is listed as passed over.
@@ -163,14 +151,11 @@ class Queue:
 # --- the question -------------------------------------------------------------------------------------
 
 
-def _question(request: web.Request, context: Context, view: View, redact: Scrub | None) -> _ExplainRequest:
-    mesh, name = request.match_info["mesh"], request.match_info["name"]
-    if MESH.get(view, "", mesh) is None:
-        raise not_found("Failed to retrieve Mesh")
-    dataplane = DATAPLANE.get(view, mesh, name)
-    if dataplane is None:
-        raise not_found("Failed to retrieve Dataplane")
-    shadow = shadow_of(request)
+def _question(
+    request: web.Request, context: Context, view: View, dataplane: Resource, redact: Scrub | None
+) -> _ExplainRequest:
+    mesh, name = dataplane.mesh, dataplane.name
+    shadow = flag(request, "shadow", otherwise=False)
     query = request.query
     if not query.get("resource"):
         for needs_resource in ("type", "path"):
@@ -203,7 +188,7 @@ def _question(request: web.Request, context: Context, view: View, redact: Scrub 
 
 def _type(text: str) -> str:
     if text and text not in TYPES and text not in TYPES.values():
-        raise bad_parameter("type", f"{text[:60]!r} is not allowed; allowed: {', '.join(TYPES)}")
+        raise not_allowed("type", text, TYPES)
     return TYPES.get(text, text)
 
 

@@ -12,7 +12,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.scope import mesh_in_scope, within_scope
-from cp.api.resources.lists import filters_of, paginate, resource_position
+from cp.api.resources.lists import filtered, paginate, resource_position
 from cp.api.routing import route
 from cp.api.schemas import (
     ANYTHING,
@@ -52,8 +52,7 @@ async def list_mesh_insights(request: web.Request, context: Context) -> Json:
         stored.name for kind in ("Mesh", "MeshInsight") for stored in within_scope(request, view.list(kind))
     }
     insights = await asyncio.to_thread(lambda: [mesh_insight(view, name) for name in sorted(names)])
-    keep = filters_of(request, KINDS["MeshInsight"])
-    kept = [insight for insight in insights if all(accept(insight) for accept in keep)]
+    kept = filtered(request, KINDS["MeshInsight"], insights)
     shown, following = paginate(request, context, kept, resource_position)
     return {
         "total": len(kept),

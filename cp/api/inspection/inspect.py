@@ -13,11 +13,11 @@ from functools import partial
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.inspection.proxy_config import shadow_of
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import mesh_view, view_for
 from cp.api.requests.kinds import expect_kind
+from cp.api.requests.parameters import flag
 from cp.api.requests.redaction import redaction_of
-from cp.api.resources.lists import filters_of, paginate, resource_position
+from cp.api.resources.lists import filtered, paginate, resource_position
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
 from cp.auth.rights import Right, Scope
@@ -51,6 +51,7 @@ _ATTACHED = obj(
         "attachments": array(obj({"type": TEXT}, {"name": TEXT, "service": TEXT})),
     }
 )
+_inspection_route = partial(route, right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=READ)
 
 
 async def _compute(document: Callable[[], Json]) -> web.Response:
@@ -61,43 +62,27 @@ async def _compute(document: Callable[[], Json]) -> web.Response:
         raise too_many_rules(str(error)) from None
 
 
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_rules",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_RULES,
-    parameters=(*READ, SHADOW),
-)
+@_inspection_route("GET /meshes/{mesh}/dataplanes/{name}/_rules", response=_RULES, parameters=(*READ, SHADOW))
 async def get_rules(request: web.Request, context: Context) -> web.Response:
     """The rules that apply to a proxy."""
-    view = await _view(request, context)
-    dataplane = _require(view, "Dataplane", request, "Could not retrieve Dataplane")
-    return await _compute(partial(documents.rules_document, view, dataplane, shadow=shadow_of(request)))
+    view, dataplane = await _find(request, context, "Dataplane")
+    shadow = flag(request, "shadow", otherwise=False)
+    return await _compute(partial(documents.rules_document, view, dataplane, shadow=shadow))
 
 
-@route(
-    "GET /meshes/{mesh}/meshgateways/{name}/_rules",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_RULES,
-    parameters=(*READ, SHADOW),
+@_inspection_route(
+    "GET /meshes/{mesh}/meshgateways/{name}/_rules", response=_RULES, parameters=(*READ, SHADOW)
 )
 async def get_gateway_rules(request: web.Request, context: Context) -> web.Response:
     """The rules that apply to a gateway."""
-    view = await _view(request, context)
-    gateway = _require(view, "MeshGateway", request, "Could not retrieve MeshGateway")
-    return await _compute(partial(documents.gateway_rules_document, view, gateway, shadow=shadow_of(request)))
+    view, gateway = await _find(request, context, "MeshGateway")
+    shadow = flag(request, "shadow", otherwise=False)
+    return await _compute(partial(documents.gateway_rules_document, view, gateway, shadow=shadow))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/dataplanes/{name}/_layout",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=obj({"kri": TEXT, "labels": LABELS, "inbounds": array(ANYTHING), "outbounds": array(ANYTHING)}),
-    parameters=READ,
 )
 async def get_layout(request: web.Request, context: Context) -> web.Response:
     """The inbounds and outbounds of a proxy."""
@@ -107,28 +92,14 @@ async def get_layout(request: web.Request, context: Context) -> web.Response:
     return await _compute(partial(layout_document, view, dataplane, zone, restrict))
 
 
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_policies",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_POLICIES,
-    parameters=READ,
-)
+@_inspection_route("GET /meshes/{mesh}/dataplanes/{name}/_policies", response=_POLICIES)
 async def get_policies(request: web.Request, context: Context) -> web.Response:
     """Policies of the whole proxy."""
     view, dataplane = await _exclusive(request, context, "_policies")
     return await _compute(partial(documents.policies_document, view, dataplane))
 
 
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_inbounds/{inbound}/_policies",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_POLICIES,
-    parameters=READ,
-)
+@_inspection_route("GET /meshes/{mesh}/dataplanes/{name}/_inbounds/{inbound}/_policies", response=_POLICIES)
 async def get_inbound_policies(request: web.Request, context: Context) -> web.Response:
     """Policies of an inbound."""
     inbound = _kri(request, "inbound")
@@ -136,14 +107,7 @@ async def get_inbound_policies(request: web.Request, context: Context) -> web.Re
     return await _compute(partial(documents.inbound_policies_document, view, dataplane, inbound.section))
 
 
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_policies",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_POLICIES,
-    parameters=READ,
-)
+@_inspection_route("GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_policies", response=_POLICIES)
 async def get_outbound_policies(request: web.Request, context: Context) -> web.Response:
     """Policies of an outbound."""
     outbound = _kri(request, "outbound")
@@ -151,13 +115,9 @@ async def get_outbound_policies(request: web.Request, context: Context) -> web.R
     return await _compute(partial(documents.outbound_policies_document, view, dataplane, str(outbound)))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_routes",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=obj({"routes": array(obj({"kind": TEXT}))}),
-    parameters=READ,
 )
 async def get_outbound_routes(request: web.Request, context: Context) -> web.Response:
     """Routes of an outbound."""
@@ -166,13 +126,8 @@ async def get_outbound_routes(request: web.Request, context: Context) -> web.Res
     return await _compute(partial(documents.routes_document, view, dataplane, str(outbound)))
 
 
-@route(
-    "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_routes/{route}/_policies",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_POLICIES,
-    parameters=READ,
+@_inspection_route(
+    "GET /meshes/{mesh}/dataplanes/{name}/_outbounds/{outbound}/_routes/{route}/_policies", response=_POLICIES
 )
 async def get_route_policies(request: web.Request, context: Context) -> web.Response:
     """Policies of a route."""
@@ -183,40 +138,28 @@ async def get_route_policies(request: web.Request, context: Context) -> web.Resp
     )
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/dataplanes/{name}/policies",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=obj({"kind": TEXT, "total": NUMBER, "items": array(obj({"type": TEXT}))}),
-    parameters=READ,
 )
 async def list_attached_policies(request: web.Request, context: Context) -> web.Response:
     """The policies of a proxy by where they attach (older format)."""
-    view = await _view(request, context)
-    dataplane = _require(view, "Dataplane", request, "Could not retrieve Dataplane")
+    view, dataplane = await _find(request, context, "Dataplane")
     return await _compute(partial(attachments.attached_policies, view, dataplane))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/dataplanes/{name}/rules",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=obj({"total": NUMBER, "items": array(obj({"type": TEXT, "policyType": TEXT}))}),
-    parameters=READ,
 )
 async def list_flat_rules(request: web.Request, context: Context) -> web.Response:
     """The merged rules of a proxy in one list (older format)."""
-    view = await _view(request, context)
-    dataplane = _require(view, "Dataplane", request, "Could not retrieve Dataplane")
+    view, dataplane = await _find(request, context, "Dataplane")
     return await _compute(partial(attachments.flat_rules, view, dataplane))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/{plural}/{name}/_resources/dataplanes",
-    right=Right.READ,
-    scope=Scope.MESH,
     response=page(ref("Meta"), next_always=False),
     parameters=(*READ, *PAGES, *FILTERS),
     for_kind=lambda kind: _affected(kind) is not None,
@@ -227,17 +170,13 @@ async def list_affected_dataplanes(request: web.Request, context: Context, plura
     find = _affected(kind)
     if find is None:
         raise Problem(404, "Not Found", f"{kind.name} is not a policy and applies to no proxy")
-    view = await _view(request, context)
-    resource = _require(view, kind.name, request, f"Could not retrieve {kind.name}")
+    view, resource = await _find(request, context, kind.name)
     return _page(request, context, await within_budget(*_BUDGET, find, view, resource))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/{plural}/{name}/dataplanes",
-    right=Right.READ,
-    scope=Scope.MESH,
     response=obj({"total": NUMBER, "items": array(_ATTACHED)}),
-    parameters=READ,
     for_kind=lambda kind: kind.is_policy,
 )
 async def list_attached_dataplanes(request: web.Request, context: Context, plural: str) -> web.Response:
@@ -247,57 +186,43 @@ async def list_attached_dataplanes(request: web.Request, context: Context, plura
     kind = expect_kind(plural, "mesh", request.path)
     if not kind.is_policy:
         raise Problem(404, "Not Found", f"{kind.name} is not a policy and applies to no proxy")
-    view = await _view(request, context)
-    policy = _require(view, kind.name, request, f"Could not retrieve {kind.name}")
+    view, policy = await _find(request, context, kind.name)
     return await _compute(partial(attachments.attached_dataplanes, view, policy))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/meshservices/{name}/_dataplanes",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=page(ref("Meta"), next_always=False),
     parameters=(*READ, *PAGES),
 )
 async def list_service_dataplanes(request: web.Request, context: Context) -> web.Response:
     """The proxies behind a MeshService."""
-    view = await _view(request, context)
-    service = _require(view, "MeshService", request, "Could not retrieve MeshService")
+    view, service = await _find(request, context, "MeshService")
     return _page(request, context, dataplanes_of(view, service))
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/meshgateways/{name}/dataplanes",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     response=obj({"total": NUMBER, "items": array(obj({"dataplane": ANYTHING}))}),
-    parameters=READ,
 )
 async def list_gateway_dataplanes(request: web.Request, context: Context) -> Json:
     """The proxies that serve a gateway (older format).
 
     Kuma's older format: the keys of the proxies, without pages.
     """
-    view = await _view(request, context)
-    gateway = _require(view, "MeshGateway", request, "Could not retrieve MeshGateway")
+    view, gateway = await _find(request, context, "MeshGateway")
     dataplanes = dataplanes_of_gateway(view, gateway)
     items = [{"dataplane": {"mesh": dataplane.mesh, "name": dataplane.name}} for dataplane in dataplanes]
     return {"total": len(items), "items": items}
 
 
-@route(
+@_inspection_route(
     "GET /meshes/{mesh}/{plural}/{name}/_hostnames",
-    right=Right.READ,
-    scope=Scope.MESH,
     response=obj({"total": NUMBER, "items": array(_HOSTNAME)}),
-    parameters=READ,
     for_kind=lambda kind: kind.name in SELECTORS,
 )
 async def list_hostnames(request: web.Request, context: Context, plural: str) -> Json:
     """The host names of a destination, by zone."""
-    plural = plural
     known = {KINDS[name].path: name for name in SELECTORS}
     if plural not in known:
         raise not_valid(f'only "{",".join(known)}" are available for inspection', [])
@@ -313,34 +238,29 @@ async def list_hostnames(request: web.Request, context: Context, plural: str) ->
 
 def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]) -> web.Response:
     """A page of Dataplanes, with the filters of their list; `next` is present only if there are more."""
-    keep = filters_of(request, KINDS["Dataplane"])
-    matching = [proxy for proxy in dataplanes if all(accept(proxy) for accept in keep)]
-    matching.sort(key=resource_position)
+    matching = sorted(filtered(request, KINDS["Dataplane"], dataplanes), key=resource_position)
     shown, following = paginate(request, context, matching, resource_position)
     items = [documents.meta_json(item_of(dataplane).meta) for dataplane in shown]
     more = {"next": following} if following else {}
     return json_response({"items": items, "total": len(matching)} | more)
 
 
-async def _redacted_view(request: web.Request, context: Context) -> View:
-    """The view of the request, without the credentials in policies that its user may not see."""
-    view = await view_for(request, context)
+async def _redacted(request: web.Request, context: Context, view: View) -> View:
+    """The view without the credentials in policies that the request's user may not see."""
     return await asyncio.to_thread(
         redaction_of(request, context).of_policies, view, request.match_info["mesh"]
     )
 
 
-async def _view(request: web.Request, context: Context) -> View:
-    """The view of the request. Raises Problem if the mesh of the path does not exist in it."""
-    view = await _redacted_view(request, context)
-    if view.get("Mesh", "", request.match_info["mesh"]) is None:
-        raise not_found("Failed to retrieve Mesh")
-    return view
+async def _find(request: web.Request, context: Context, kind: str) -> tuple[View, Resource]:
+    """The view of the request, and the resource of the path. Raises Problem if that or its mesh does not exist."""
+    view = await _redacted(request, context, await mesh_view(request, context))
+    return view, _require(view, kind, request, f"Could not retrieve {kind}")
 
 
 async def _exclusive(request: web.Request, context: Context, endpoint: str) -> tuple[View, Resource]:
     """The Dataplane of the path. Raises Problem unless its mesh has the MeshServices mode Exclusive."""
-    view = await _redacted_view(request, context)
+    view = await _redacted(request, context, await view_for(request, context))
     mesh = MESH.get(view, "", request.match_info["mesh"])
     if mesh is None:
         raise not_found("Failed to build MeshContext")

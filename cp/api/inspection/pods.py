@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.kinds import may_see_proxies
+from cp.api.requests.auth import requester_of
 from cp.api.routing import route
 from cp.auth.rights import Right, Scope
 from cp.http_errors import Problem
@@ -55,10 +55,9 @@ async def list_pods_without_sidecar(request: web.Request, context: Context) -> P
     """The pods that expect a sidecar and have none, with the reason; none outside Kubernetes."""
     pods = context.services.get_or_create(PodSource).pods
     found = await pods.missing_sidecars() if pods else PodSidecars(0, [])
-    visible = [pod for pod in found.items if may_see_proxies(request, context, pod.mesh)]
-    refusing = [
-        namespace for namespace in found.refusing if may_see_proxies(request, context, namespace.mesh)
-    ]
+    sees = requester_of(request, context).may_see_proxies
+    visible = [pod for pod in found.items if sees(pod.mesh)]
+    refusing = [namespace for namespace in found.refusing if sees(namespace.mesh)]
     return PodSidecars(len(visible), visible[:LISTED_MAX], refusing[:LISTED_MAX])
 
 
@@ -73,7 +72,7 @@ async def get_pod_sidecar(request: web.Request, context: Context, namespace: str
             "this control plane is not a zone on Kubernetes; use the control plane of the pod's zone",
         )
     found = await pods.one(namespace, name)
-    if found is None or not may_see_proxies(request, context, found.mesh):
+    if found is None or not requester_of(request, context).may_see_proxies(found.mesh):
         raise Problem(404, "Could not find the pod", f"namespace {namespace[:63]} has no pod {name[:253]}")
     return found
 
@@ -85,6 +84,6 @@ async def review_namespace(request: web.Request, context: Context, name: str) ->
     if review is None:
         raise Problem(404, "Could not find the namespace", "this control plane is not a zone on Kubernetes")
     found = await review(context.live.view, name)
-    if found is None or not may_see_proxies(request, context, found.mesh):
+    if found is None or not requester_of(request, context).may_see_proxies(found.mesh):
         raise Problem(404, "Could not find the namespace", f"the cluster has no namespace {name[:63]}")
     return msgspec.structs.replace(found, findings=found.findings[:LISTED_MAX])

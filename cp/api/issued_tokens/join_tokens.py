@@ -14,6 +14,8 @@ from cp.enrollment.addresses import Server, replica_urls, server_ca
 from cp.http_errors import Problem
 from raftmesh_api.transport.join_token import JoinToken, Purpose
 
+_SERVERS: dict[Purpose, Server] = {"proxy": "proxies", "replica": "api", "zone": "kds"}
+
 
 async def issue_join_token(
     request: web.Request,
@@ -31,29 +33,12 @@ async def issue_join_token(
         addresses: The URLs at which the new machine reaches the replicas; by default those that they publish.
     """
     assert "Join" in claims
-    addresses = addresses or await _addresses(context, purpose)
-    credential = await recorded_token(request, context, keys, claims, valid_s)
-    return await wrap_credential(context, purpose, credential, addresses)
-
-
-async def wrap_credential(
-    context: Context, purpose: Purpose, credential: str, addresses: Sequence[str] = ()
-) -> str:
-    """Add the cluster's addresses and CA to a signed credential. Raises Problem, StoreError."""
-    addresses = addresses or await _addresses(context, purpose)
-    ca_cert = await asyncio.to_thread(server_ca, context.config, _server_for(purpose))
-    return JoinToken(purpose, tuple(addresses), ca_cert, credential).text()
-
-
-async def _addresses(context: Context, purpose: Purpose) -> list[str]:
-    urls = await replica_urls(context.config, context.store, context.live.view, _server_for(purpose))
-    if not urls:
+    server = _SERVERS[purpose]
+    addresses = addresses or await replica_urls(context.config, context.store, context.live.view, server)
+    if not addresses:
         raise Problem(
             409, TITLE, f"apiServer.https.enabled: must be true, because a {purpose} joins over TLS"
         )
-    return urls
-
-
-def _server_for(purpose: Purpose) -> Server:
-    servers: dict[Purpose, Server] = {"proxy": "proxies", "replica": "api", "zone": "kds"}
-    return servers[purpose]
+    credential = await recorded_token(request, context, keys, claims, valid_s)
+    ca_cert = await asyncio.to_thread(server_ca, context.config, server)
+    return JoinToken(purpose, tuple(addresses), ca_cert, credential).text()

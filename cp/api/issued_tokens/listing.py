@@ -3,9 +3,8 @@
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.auth import user_of
+from cp.api.requests.auth import requester_of, user_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import may_see
 from cp.api.requests.scope import mesh_in_scope
 from cp.api.resources.lists import Position, paginate
 from cp.api.routing import route
@@ -16,7 +15,6 @@ from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
 from mesh.records import ISSUED_TOKEN, JOIN_TOKEN_USES
 from mesh.records.tokens import IssuedToken
-from mesh.registry import KINDS
 from raftmesh_api.tokens import LIST_TOKENS, TokenPage, TokenRecord
 
 
@@ -74,8 +72,7 @@ def _is_visible(request: web.Request, context: Context, token: IssuedToken) -> b
     user = user_of(request, context)
     if user.name in token.issuers or (token.type, token.name) == ("user", user.name):
         return True
-    revocations = keys_of(token).revocation_lists[0]
-    return may_see(request, context, KINDS[revocations.kind], revocations)
+    return requester_of(request, context).may_see(keys_of(token).revocation_lists[0])
 
 
 def _document(token: IssuedToken, status: str) -> TokenRecord:

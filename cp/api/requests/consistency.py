@@ -12,8 +12,9 @@ from datetime import UTC, datetime
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.requests.parameters import choice
 from cp.enrollment.addresses import published_version
-from cp.http_errors import Problem, bad_parameter, bad_request
+from cp.http_errors import Problem, bad_parameter, bad_request, not_found
 from cp.limits import AT_AHEAD_S_MAX, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
 from mesh.documents.codec import rfc3339
@@ -59,6 +60,14 @@ async def view_for(request: web.Request, context: Context) -> View:
     return view
 
 
+async def mesh_view(request: web.Request, context: Context) -> View:
+    """Like `view_for`, but also raise Problem (404) if the path names a mesh that does not exist in the view."""
+    view = await view_for(request, context)
+    if (mesh := request.match_info.get("mesh")) and view.get("Mesh", "", mesh) is None:
+        raise not_found("Failed to retrieve Mesh")
+    return view
+
+
 async def current_view(request: web.Request, context: Context, wanted: int = 0) -> View:
     """Return the newest view, once it is as current as the request demands, and has the index `wanted`.
 
@@ -66,11 +75,8 @@ async def current_view(request: web.Request, context: Context, wanted: int = 0) 
     """
     live = synced_view(context)
     wanted = max(wanted, min_index(request))
-    consistency = request.query.get("consistency", "local")
-    if consistency == "linearizable":
+    if choice(request, "consistency", ("local", "linearizable"), otherwise="local") == "linearizable":
         wanted = max(wanted, await context.store.read_index(timeout_s=INDEX_WAIT_S))
-    elif consistency != "local":
-        raise bad_parameter("consistency", f"{consistency!r} is not allowed; allowed: local, linearizable")
     await _reach(live, wanted)
     request[INDEX] = live.index
     return live.view

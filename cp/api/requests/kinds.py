@@ -1,16 +1,10 @@
-"""The kind that a path segment names, and whether the user may read or write it."""
+"""The kind that a path segment names."""
 
 import difflib
 
-from aiohttp import web
-
-from cp.api.context import Context
-from cp.api.requests.auth import requester_of
 from cp.http_errors import Problem
-from cp.write.checks import Allowed
 from mesh.kinds.removed import removed_kind
 from mesh.registry import KINDS, Kind, kind_by_path
-from mesh.resource import ResourceKey
 
 
 def expect_kind(plural: str, scope: str, path: str) -> Kind:
@@ -30,18 +24,3 @@ def expect_kind(plural: str, scope: str, path: str) -> Kind:
         return kind
     where = f"/meshes/{{mesh}}/{kind.path}" if kind.scope == "mesh" else f"/{kind.path}"
     raise Problem(404, "Not Found", f"unknown path: {path}: a {kind.name} is served under {where}")
-
-
-def allowed_for(request: web.Request, context: Context) -> Allowed:
-    """Return the function that raises Problem if this request's user may not read or write a resource."""
-    return requester_of(request, context).allowed
-
-
-def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey) -> bool:
-    """Return whether this request's user may read a resource."""
-    return requester_of(request, context).may_see(kind, key)
-
-
-def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
-    """Return whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
-    return requester_of(request, context).may_see_proxies(mesh)

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from aiohttp import HttpVersion11, web
 
 from raftmesh_api.transport.local_token import SocketAddress, is_same_machine
+from raftmesh_api.transport.urls import is_loopback
 
 # Headers with which proxies, load balancers and tunnels mark forwarded requests.
 FORWARDED = (
@@ -38,7 +39,6 @@ FORWARDED = (
     "Fastly-Client-IP",
 )
 _FORWARDED = frozenset(name.lower() for name in FORWARDED)
-_LOCAL_NAMES = ("localhost", "ip6-localhost")
 # Content types that a page can send without a preflight request.
 _FORMS = ("application/x-www-form-urlencoded", "multipart/form-data", "text/plain")
 _READS = ("GET", "HEAD", "OPTIONS")
@@ -143,12 +143,4 @@ def _is_browser(request: web.Request) -> bool:
 @lru_cache(maxsize=1024)
 def _is_loopback(host: str) -> bool:
     """Whether a host name or address is loopback."""
-    if host in _LOCAL_NAMES:
-        return True
-    try:
-        address = ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:  # from a socket for both versions
-        return address.ipv4_mapped.is_loopback
-    return address.is_loopback
+    return host == "ip6-localhost" or is_loopback(host)

@@ -62,7 +62,7 @@ def with_authors(problem: Problem, requester: Requester, events: Iterator[Event]
     Args:
         index: The log index up to which the events were searched.
     """
-    visible = (event for event in events if requester.may_see(KINDS[event.key.kind], ResourceKey(*event.key)))
+    visible = (event for event in events if requester.may_see(ResourceKey(*event.key)))
     listed = list(islice(visible, CHANGES_MAX))
     detail = "; ".join((problem.detail, *map(_describe, listed)))
     extra = {"index": index, "changes": [event_body(event, with_resource=False) for event in listed]}

@@ -11,10 +11,11 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.documents import with_failure
-from cp.api.requests.auth import user_of
+from cp.api.requests.auth import requester_of, user_of
 from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
-from cp.api.requests.kinds import allowed_for, expect_kind
+from cp.api.requests.kinds import expect_kind
+from cp.api.requests.parameters import choice
 from cp.api.requests.redaction import hidden_from
 from cp.api.requests.scope import in_scope
 from cp.api.resources.conflicts import naming_authors
@@ -81,7 +82,7 @@ def _describe_get(kind: Kind) -> Operation:
 async def get_resource(request: web.Request, context: Context) -> web.StreamResponse:
     """One resource, or a stream of its changes."""
     kind, key = key_of(request)
-    allowed_for(request, context)(kind, key)
+    requester_of(request, context).allowed(kind, key)
     view = await view_for(request, context)
     if wants_watch(request):
         return await watch(request, context, key.__eq__, key.kind, key.mesh)
@@ -105,7 +106,7 @@ async def get_by_kri(request: web.Request, context: Context, kri: str) -> web.Re
     if resource is not None and not in_scope(request, resource.key):
         resource = None
     if resource is not None:
-        allowed_for(request, context)(KINDS[resource.kind], resource.key)
+        requester_of(request, context).allowed(KINDS[resource.kind], resource.key)
     return _resource_response(request, context, resource, view)
 
 
@@ -132,7 +133,7 @@ def _describe_put(kind: Kind) -> Operation | bool:
 async def put_resource(request: web.Request, context: Context) -> web.Response:
     """Create or replace a resource."""
     kind, key = key_of(request)
-    allowed = allowed_for(request, context)
+    allowed = requester_of(request, context).allowed
     if kind.read_only and not context.config.api_server.read_only and await _states(request, key):
         allowed(kind, key)
         return json_response(
@@ -262,13 +263,11 @@ def _resource_response(
     failure = failures(view).get(resource.key)
     if failure is None and request.headers.get("If-None-Match", "").removeprefix("W/") == etag:
         return web.Response(status=304, headers={"ETag": etag})
-    form = request.query.get("format", "universal")
+    form = choice(request, "format", ("universal", "kubernetes", "k8s"), otherwise="universal")
     hidden = hidden_from(request, context)
-    if form in ("k8s", "kubernetes"):
+    if form != "universal":
         hide = hidden(resource)
         manifest = to_kubernetes(redact_resource(resource, hide))
         return json_response(manifest, 200, {"ETag": etag}, with_keys=not hide)
-    if form != "universal":
-        raise bad_parameter("format", f"{form!r} is not allowed; allowed: universal, kubernetes, k8s")
     body = with_failure(context.documents.shown(resource, hidden), failure)
     return web.Response(body=body, content_type="application/json", headers={"ETag": etag})

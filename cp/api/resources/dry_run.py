@@ -24,7 +24,6 @@ from mesh.documents.codec import to_document
 from mesh.documents.field_diff import field_changes
 from mesh.records import IDENTITY_ARRIVALS
 from mesh.redaction import Hide
-from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from raftmesh_base.json_types import Json
@@ -79,7 +78,7 @@ async def dry_run(context: Context, view: View, asked: DryRun) -> Json:
     if unidentified := [
         {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
         for proxy, gap, _ in write_plan.unidentified
-        if requester.may_see(KINDS[proxy.kind], proxy.key)
+        if requester.may_see(proxy.key)
     ]:
         body |= {
             "withoutIdentity": unidentified[:DRY_RUN_PROXIES_MAX],
@@ -111,7 +110,7 @@ def _results(
         item = _result(
             key, old, new, warned.get(key, ()), hide=redaction.of_change(old, new), implied=key not in asked
         )
-        if requester.may_see(KINDS[key.kind], key):
+        if requester.may_see(key):
             yield item
         elif key in asked:  # the right to write without that to read: the outcome, without the content
             yield item | {"changes": []}

@@ -19,10 +19,9 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.events import Versions, event_body
-from cp.api.requests.auth import user_of, while_authenticated
+from cp.api.requests.auth import requester_of, while_authenticated
 from cp.api.requests.consistency import INDEX, current_view, read_number, synced_view
-from cp.api.requests.kinds import may_see
-from cp.api.requests.parameters import flag
+from cp.api.requests.parameters import choice, flag, includes
 from cp.api.requests.redaction import redaction_of, without_quoted_credentials
 from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.resources.lists import next_page, page_of
@@ -39,9 +38,6 @@ from mesh.resource import ResourceKey
 from raftmesh_api.headers import BEGINNING_HEADER, INDEX_HEADER, OLDEST_HEADER
 from raftmesh_api.history import GET_HISTORY, HistoryPage
 from raftstore.types import Event, Key
-
-FORMATS = ("json", "jsonl")
-INCLUDES = ("changes",)
 
 
 @route(
@@ -79,11 +75,11 @@ INCLUDES = ("changes",)
 )
 async def get_history(request: web.Request, context: Context) -> JsonReply[HistoryPage] | web.StreamResponse:
     """Who changed what, when and why; newest first, or as a stream or JSON lines."""
-    form, with_changes = _format(request), with_changes_of(request)
+    form = choice(request, "format", ("json", "jsonl"), otherwise="json")
+    with_changes = includes(request, "changes")
     if "type" in request.query and request.query["type"] not in KINDS:
         raise bad_parameter("type", f"unknown kind {request.query['type'][:60]!r}")
     if wants_watch(request):
-        user_of(request, context)
         return await watch(
             request,
             context,
@@ -196,24 +192,8 @@ def _body(
     return event_body(event, with_resource=shown, before=compared, hide=hide)
 
 
-def with_changes_of(request: web.Request) -> bool:
-    """Return whether `?include=changes` asks for field diffs. Raises Problem."""
-    given = {part for text in request.query.getall("include", []) for part in text.split(",") if part}
-    if unknown := sorted(given - set(INCLUDES)):
-        raise bad_parameter("include", f"{unknown[0][:40]!r} is not allowed; allowed: {', '.join(INCLUDES)}")
-    return bool(given)
-
-
-def _format(request: web.Request) -> str:
-    form = request.query.get("format", "json")
-    if form not in FORMATS:
-        raise bad_parameter("format", f"{form[:40]!r} is not allowed; allowed: {', '.join(FORMATS)}")
-    return form
-
-
 def _visible(request: web.Request, context: Context, key: ResourceKey) -> bool:
-    kind = KINDS.get(key.kind)
-    return kind is not None and may_see(request, context, kind, key)
+    return key.kind in KINDS and requester_of(request, context).may_see(key)
 
 
 def filter_of(request: web.Request) -> Filter:

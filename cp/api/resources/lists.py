@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import INDEX, view_for
-from cp.api.requests.kinds import allowed_for, expect_kind
+from cp.api.requests.auth import requester_of
+from cp.api.requests.consistency import INDEX, mesh_view, view_for
+from cp.api.requests.kinds import expect_kind
 from cp.api.requests.public_url import public_origin
 from cp.api.requests.redaction import hidden_from
 from cp.api.requests.scope import is_scoped, within_scope
@@ -16,10 +17,9 @@ from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
 from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, describe_json, page, ref
 from cp.auth.rights import Right, Scope
-from cp.http_errors import Problem, bad_parameter, not_found, not_valid
+from cp.http_errors import Problem, bad_parameter, not_allowed, not_valid
 from cp.net.responses import json_response
 from mesh.errors import FieldError
-from mesh.kinds.mesh import MESH
 from mesh.kinds.removed import removed_kind
 from mesh.policy.inspection.telemetry_backends import with_status
 from mesh.quarantine.failures import failures
@@ -34,11 +34,12 @@ RETRIEVE = "Could not retrieve resources"
 type Filter = Callable[[Resource], bool]
 type Position = tuple[str, str]
 """The unique sort key of a list item, such as its mesh and name. The first part contains no slash."""
+_GATEWAYS = ("true", "false", "builtin", "delegated")
 _LABEL_FILTER = re.compile(r"filter\[labels\.([^\]]+)\](.*)", re.DOTALL)
 
 
 def filter_parameters(kind: Kind) -> tuple[Spec, ...]:
-    """Return the descriptions of the query parameters that `filters_of` reads."""
+    """Return the descriptions of the query parameters that `filtered` reads."""
     return (*FILTERS, *PROXY_FILTERS) if kind.name == "Dataplane" else FILTERS
 
 
@@ -55,10 +56,8 @@ async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural
     if removed_kind(plural):
         return json_response(NONE)
     kind = expect_kind(plural, "mesh", request.path)
-    allowed_for(request, context)(kind, ResourceKey(kind.name, mesh, ""))
-    view = await view_for(request, context)
-    if MESH.get(view, "", mesh) is None:
-        raise not_found("Failed to retrieve Mesh")
+    requester_of(request, context).allowed(kind, ResourceKey(kind.name, mesh, ""))
+    view = await mesh_view(request, context)
     if wants_watch(request):
         return await watch(request, context, lambda key: key[:2] == (kind.name, mesh), kind.name, mesh)
     return _page(request, context, kind, view.list(kind.name, mesh), view)
@@ -71,7 +70,7 @@ async def list_all(request: web.Request, context: Context, plural: str) -> web.S
         return json_response(NONE)
     kind = expect_kind_of_any_scope(plural, request.path)
     if kind.admin_only or not is_scoped(request):
-        allowed_for(request, context)(kind, ResourceKey(kind.name, "", ""))
+        requester_of(request, context).allowed(kind, ResourceKey(kind.name, "", ""))
     view = await view_for(request, context)
     if wants_watch(request):
         return await watch(request, context, lambda key: key.kind == kind.name, kind.name, None)
@@ -81,8 +80,7 @@ async def list_all(request: web.Request, context: Context, plural: str) -> web.S
 def _page(
     request: web.Request, context: Context, kind: Kind, resources: Sequence[Resource], view: View
 ) -> web.Response:
-    if keep := filters_of(request, kind):
-        resources = [resource for resource in resources if all(accept(resource) for accept in keep)]
+    resources = filtered(request, kind, resources)
     items, following = paginate(request, context, resources, resource_position)
     shown = [with_status(resource, view) for resource in items]
     return context.documents.page(
@@ -164,8 +162,10 @@ def _bad_size(reason: str) -> Problem:
     return Problem(400, RETRIEVE, "Invalid page size", [FieldError("size", reason)])
 
 
-def filters_of(request: web.Request, kind: Kind, *, handled: str = "") -> list[Filter]:
-    """Return the filters in the query. Raises Problem for an unsupported one.
+def filtered(
+    request: web.Request, kind: Kind, resources: Sequence[Resource], *, handled: str = ""
+) -> Sequence[Resource]:
+    """Return the resources that pass the filters in the query. Raises Problem for an unsupported one.
 
     Args:
         handled: A parameter that the caller applies itself.
@@ -188,7 +188,9 @@ def filters_of(request: web.Request, kind: Kind, *, handled: str = "") -> list[F
             filters.append(_tag_is(value))
         elif name == "gateway" and value and kind.name == "Dataplane":
             filters.append(_gateway_is(value))
-    return filters
+    for accept in filters:
+        resources = list(filter(accept, resources))
+    return resources
 
 
 def _pattern(request: web.Request) -> str:
@@ -217,8 +219,8 @@ def _tag_is(text: str) -> Filter:
 
 
 def _gateway_is(text: str) -> Filter:
-    if text not in ("true", "false", "builtin", "delegated"):
-        raise bad_parameter("gateway", f"{text!r} is not allowed; allowed: true, false, builtin, delegated")
+    if text not in _GATEWAYS:
+        raise not_allowed("gateway", text, _GATEWAYS)
 
     def matches(resource: Resource) -> bool:
         gateway = resource.spec.networking.gateway

@@ -71,7 +71,7 @@ def _listed(requester: Requester, view: View, resources: Iterable[Resource]) -> 
     names, hidden = [], 0
     for resource in sorted(resources, key=lambda resource: (not _purpose(view, resource), resource.key)):
         key = resource.key
-        if not requester.may_see(KINDS[key.kind], key):
+        if not requester.may_see(key):
             hidden += 1
         elif purpose := _purpose(view, resource):
             names.append(f'{key.kind} "{key.name}" (a key for {purpose})')

@@ -5,30 +5,32 @@ Also the services of a mesh, flattened from its ServiceInsight, which is one obj
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import view_for
+from cp.api.requests.consistency import mesh_view, view_for
 from cp.api.requests.redaction import hidden_from
 from cp.api.requests.scope import in_scope, within_scope
 from cp.api.resources.crud import find_by_kri
 from cp.api.resources.lists import (
     Filter,
     filter_parameters,
-    filters_of,
+    filtered,
     paginate,
     resource_position,
 )
 from cp.api.routing import Operation, route
 from cp.api.schemas import PAGES, READ, TEXT, TIME, Spec, obj, one_of, page, query
 from cp.auth.rights import Right, Scope
-from cp.http_errors import bad_parameter, bad_request, not_found
+from cp.http_errors import bad_request, not_allowed, not_found
 from cp.zones.links import without_outdated_insights
 from mesh.documents.codec import rfc3339
 from mesh.insights import mesh_insight, service_insight
+from mesh.kinds.base import required
 from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import Service
 from mesh.overview import Status, dataplane_status, insight_of, to_overview
@@ -52,6 +54,12 @@ _SERVICES = (
     query("name", TEXT, "a substring of the name"),
     query("type", TEXT, "comma-separated list of: internal, external, gateway_delegated, gateway_builtin"),
 )
+_inspection_route = partial(route, right=Right.READ, scope=Scope.MESH, tag="inspection", parameters=READ)
+
+
+def kind_of_plural(plural: str) -> Kind:
+    """Return the kind that a declared route names, also by one of the older paths."""
+    return required(kind_by_path(OLDER.get(plural, plural)))
 
 
 def _collections() -> Iterator[str]:
@@ -97,16 +105,15 @@ def _describe_one(kind: Kind) -> Operation:
     for_kind=_describe_list,
 )
 @route("GET /{plural:meshes}/_overview", right=Right.READ, scope=Scope.MESH, for_kind=_describe_list)
-async def list_overviews(request: web.Request, context: Context) -> Json:
+async def list_overviews(request: web.Request, context: Context, plural: str) -> Json:
     """List of resources with their insights."""
-    view, kind = await _kind(request, context)
+    view, kind = await mesh_view(request, context), kind_of_plural(plural)
     mesh = request.match_info.get("mesh")
     resources = within_scope(request, view.list(kind.name, mesh))
     is_proxy = kind.name == "Dataplane"
-    keep = filters_of(request, kind, handled=_STATUS if is_proxy else "")
+    kept = filtered(request, kind, resources, handled=_STATUS if is_proxy else "")
     if is_proxy and (status := request.query.get(_STATUS)):
-        keep.append(_status_is(status, view))
-    kept = [resource for resource in resources if all(accept(resource) for accept in keep)]
+        kept = list(filter(_status_is(status, view), kept))
     shown, following = paginate(request, context, kept, resource_position)
     items = [await _overview(request, context, resource, view) for resource in shown]
     return {
@@ -128,35 +135,21 @@ async def list_overviews(request: web.Request, context: Context) -> Json:
     scope=Scope.MESH,
     for_kind=_describe_one,
 )
-async def get_overview(request: web.Request, context: Context, name: str) -> Json:
+async def get_overview(request: web.Request, context: Context, plural: str, name: str) -> Json:
     """A resource with its insight."""
-    view, kind = await _kind(request, context)
+    view, kind = await mesh_view(request, context), kind_of_plural(plural)
     mesh = request.match_info.get("mesh", "")
     return await _visible_overview(request, context, view.get(kind.name, mesh, name), view)
 
 
-@route(
-    "GET /meshes/{mesh}/_overview",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_schema(MESH),
-    parameters=READ,
-)
+@_inspection_route("GET /meshes/{mesh}/_overview", response=_schema(MESH))
 async def get_mesh_overview(request: web.Request, context: Context, mesh: str) -> Json:
     """A mesh with its insight."""
     view = await view_for(request, context)
     return await _visible_overview(request, context, MESH.get(view, "", mesh), view)
 
 
-@route(
-    "GET /_kri/{kri}/_overview",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=obj({"type": TEXT, "name": TEXT}),
-    parameters=READ,
-)
+@_inspection_route("GET /_kri/{kri}/_overview", response=obj({"type": TEXT, "name": TEXT}))
 async def get_overview_by_kri(request: web.Request, context: Context, kri: str) -> Json:
     """A resource with its insight, by its identifier."""
     view = await view_for(request, context)
@@ -183,30 +176,13 @@ async def _overview(request: web.Request, context: Context, resource: Resource, 
 def _status_is(text: str, view: View) -> Filter:
     wanted = next((status for status in Status if status.lower() == text.lower()), None)
     if wanted is None:
-        raise bad_parameter(_STATUS, f"{text!r} is not allowed; allowed: {', '.join(Status)}")
+        raise not_allowed(_STATUS, text, Status)
     return lambda dataplane: dataplane_status(dataplane, insight_of(dataplane, view))[0] is wanted
 
 
-async def _kind(request: web.Request, context: Context) -> tuple[View, Any]:
-    plural = request.match_info["plural"]
-    kind = kind_by_path(OLDER.get(plural, plural))
-    assert kind is not None, "the routes name paths of kinds only"
-    return await _view(request, context), kind
-
-
-@route(
-    "GET /service-insights",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=page(_SERVICE),
-    parameters=_SERVICES,
-)
-@route(
+@_inspection_route("GET /service-insights", response=page(_SERVICE), parameters=_SERVICES)
+@_inspection_route(
     "GET /meshes/{mesh}/service-insights",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
     summary="The services of a mesh",
     response=page(_SERVICE),
     parameters=_SERVICES,
@@ -215,7 +191,8 @@ async def list_services(request: web.Request, context: Context) -> Json:
     """The services of all meshes."""
     wanted = _types(request)
     name = request.query.get("name", "")
-    services = [item for item in await _services(request, context) if name in item["name"]]
+    insights = await _insights(request, context)
+    services = [item for insight in insights for item in services_of(insight) if name in item["name"]]
     if wanted:
         services = [item for item in services if item.get("serviceType", "internal") in wanted]
     shown, following = paginate(
@@ -228,14 +205,7 @@ async def list_services(request: web.Request, context: Context) -> Json:
     }
 
 
-@route(
-    "GET /meshes/{mesh}/service-insights/{service}",
-    right=Right.READ,
-    scope=Scope.MESH,
-    tag="inspection",
-    response=_SERVICE,
-    parameters=READ,
-)
+@_inspection_route("GET /meshes/{mesh}/service-insights/{service}", response=_SERVICE)
 async def get_service(request: web.Request, context: Context, service: str) -> Json:
     """One service.
 
@@ -245,26 +215,14 @@ async def get_service(request: web.Request, context: Context, service: str) -> J
     return service_of(insight, service, (insight.spec.services or {}).get(service))
 
 
-async def _services(request: web.Request, context: Context) -> Any:
-    return [item for insight in await _insights(request, context) for item in services_of(insight)]
-
-
 async def _insights(request: web.Request, context: Context) -> list[Resource]:
     """Compute the ServiceInsight of one mesh or of all, in a thread because it iterates over all their proxies."""
-    view = without_outdated_insights(context.config, await _view(request, context))
+    view = without_outdated_insights(context.config, await mesh_view(request, context))
     mesh = request.match_info.get("mesh")
     meshes = (
         [mesh] if mesh is not None else [stored.name for stored in within_scope(request, MESH.list(view))]
     )
     return await asyncio.to_thread(lambda: [service_insight(view, name) for name in meshes])
-
-
-async def _view(request: web.Request, context: Context) -> View:
-    view = await view_for(request, context)
-    mesh = request.match_info.get("mesh")
-    if mesh is not None and MESH.get(view, "", mesh) is None:
-        raise not_found("Failed to retrieve Mesh")
-    return view
 
 
 def services_of(insight: Resource) -> Iterator[dict[str, Any]]:

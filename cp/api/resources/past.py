@@ -59,12 +59,12 @@ class _FormerVersions:
     """The versions before the revisions of one index. Each is decoded on request, because few of them are shown."""
 
     def __init__(self, revisions: Sequence[Revision]) -> None:
-        changes = [(revision, change) for revision in revisions for change in revision.changes]
-        self._first = {change.key: (revision, change) for revision, change in reversed(changes)}
+        changes = [change for revision in revisions for change in revision.changes]
+        self._first = {change.key: change for change in reversed(changes)}
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
         found = self._first.get(Key(kind, mesh, name))
-        return resource_before(*found) if found else None
+        return resource_before(found) if found else None
 
 
 # --- positions ----------------------------------------------------------------------------
@@ -308,7 +308,7 @@ def state_before(transaction: Commit, commit: Commit, before: View | None, now: 
 
 def _reverted(view: View, index: int, changes: Sequence[tuple[Revision, Change]]) -> PastState:
     """Return the state that results if each key gets its version before the first of these changes."""
-    versions = [(ResourceKey(*change.key), resource_before(revision, change)) for revision, change in changes]
+    versions = [(ResourceKey(*change.key), resource_before(change)) for _, change in changes]
     # Restoring a resource depends on whether the zone had its name already.
     if ZONE_NAME.version(view) > index:
         versions.append((ZONE_NAME.key(), None))

@@ -25,7 +25,7 @@ from mesh.proxies.insights import registered_version
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records import GLOBAL_LINK, ISSUED_TOKEN, ZONE_NAME
 from mesh.registry import CREDENTIAL_KINDS, KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, differs
 from mesh.view import View
 from raftstore.types import Commit, Event, Op
 
@@ -146,11 +146,6 @@ def why_not_undoable(commit: Commit) -> str:
     ):
         return "is a step of joining or leaving Global; use `raftmesh zone leave` or `zone join`"
     return ""
-
-
-def differs(one: Resource | None, other: Resource | None) -> bool:
-    """Return whether two versions of a resource differ in their spec or labels."""
-    return (one and (one.spec, one.labels)) != (other and (other.spec, other.labels))
 
 
 def _writes(then: View, now: View, keys: list[ResourceKey]) -> list[ResourceKey]:

@@ -34,7 +34,6 @@ from cp.api.resources.restoration import (
     WAY_BACK,
     Selection,
     by_users,
-    differs,
     in_rollout,
     position_of,
     to_restore,
@@ -60,7 +59,7 @@ from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records.record import RECORD_KIND
 from mesh.redaction import redact_resource
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey, differs
 from mesh.view import View
 from raftmesh_api.history import GUARD_ACTOR, PLAN_ROLLBACK, RollbackProposal
 from raftmesh_api.transactions import Delete, Operation, Put

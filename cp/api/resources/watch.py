@@ -25,6 +25,7 @@ from cp.api.encoding.redaction import Redaction
 from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment, require_current
+from cp.api.requests.parameters import flag
 from cp.api.requests.redaction import redaction_of, without_quoted_credentials
 from cp.api.requests.scope import in_scope
 from cp.api.resources.past import with_authors
@@ -71,12 +72,10 @@ class _Watch(NamedTuple):
 
 def wants_watch(request: web.Request) -> bool:
     """Return whether this read is a watch. Raises Problem for an invalid value."""
-    text = request.query.get("watch", "false")
-    if text not in ("true", "false", ""):
-        raise bad_parameter("watch", f"{text[:40]!r} is not allowed; allowed: true, false")
-    if text == "true" and "at" in request.query:
+    is_watch = bool(request.query.get("watch")) and flag(request, "watch", otherwise=False)
+    if is_watch and "at" in request.query:
         raise bad_parameter("at", "cannot be combined with watch; use since=INDEX to start in the past")
-    return text == "true"
+    return is_watch
 
 
 def _every(event: Event) -> bool:
@@ -118,7 +117,7 @@ async def watch(
     )
     with (
         context.watches.acquire(request.remote or ""),
-        context.metrics.watching(),
+        context.metrics.watches.track_inprogress(),
         contextlib.suppress(ConnectionResetError),  # the client disconnected
     ):
         await response.prepare(request)

@@ -7,9 +7,8 @@ from typing import Any
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.auth import user_of
+from cp.api.requests.auth import requester_of, user_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import may_see
 from cp.api.requests.scope import in_scope, is_scoped
 from cp.api.routing import route
 from cp.api.schemas import NUMBER, READ, TEXT, array, obj, query
@@ -46,7 +45,7 @@ async def get_inventory(request: web.Request, context: Context) -> Json:
     readable = [
         (kind, scope)
         for kind, scope in scopes
-        if kind.name == "Mesh" or may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
+        if kind.name == "Mesh" or requester_of(request, context).may_see(ResourceKey(kind.name, scope, ""))
     ]
     items = await asyncio.to_thread(
         lambda: [row for kind_and_mesh in readable for row in _rows(view, *kind_and_mesh)]

@@ -5,8 +5,8 @@ import asyncio
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import may_see, may_see_proxies
 from cp.api.routing import route
 from cp.api.schemas import READ, SELECTION
 from cp.auth.rights import Right, Scope
@@ -14,7 +14,6 @@ from cp.http_errors import bad_parameter
 from cp.write.analysis import analysis_context
 from mesh.analysis.status.statuses import KINDS as KINDS_WITH_STATUS
 from mesh.analysis.status.statuses import Statuses
-from mesh.registry import KINDS
 from raftmesh_api.problems import LIST_STATUSES, StatusList
 
 
@@ -37,10 +36,10 @@ async def list_statuses(request: web.Request, context: Context) -> StatusList:
     resources = [
         resource
         for mesh_name in meshes
-        if may_see_proxies(request, context, mesh_name)
+        if requester_of(request, context).may_see_proxies(mesh_name)
         for listed in ([kind] if kind else KINDS_WITH_STATUS)
         for resource in view.list(listed, mesh_name)
-        if name in ("", resource.name) and may_see(request, context, KINDS[listed], resource.key)
+        if name in ("", resource.name) and requester_of(request, context).may_see(resource.key)
     ]
     statuses = Statuses(analysis_context(context.config, view, counts_proxies=True))
     async with context.services.get_or_create(

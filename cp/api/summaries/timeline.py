@@ -17,7 +17,6 @@ from cp.api.context import Context
 from cp.api.encoding.events import AuditedEvent, Versions, event_body
 from cp.api.requests.auth import requester_of
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.requests.redaction import redaction_of
 from cp.api.requests.scope import in_scope, is_scoped
@@ -165,7 +164,7 @@ def _guard(requester: Requester, view: View, commit: Commit) -> Json:
 def _commit(request: web.Request, context: Context, events: Sequence[Event], before: Versions) -> Json:
     bodies = []
     for event in events[:COMMIT_EVENTS_MAX]:
-        shown = _may_see(request, context, ResourceKey(*event.key))
+        shown = requester_of(request, context).may_see(ResourceKey(*event.key))
         hide = redaction_of(request, context).of_event(event, before)
         bodies.append(event_body(event, with_resource=shown, before=before if shown else None, hide=hide))
     results = [
@@ -223,7 +222,7 @@ async def get_history_diff(request: web.Request, context: Context) -> JsonReply[
         versions = before.get(*key), after.get(*key)
         old, new = (to_document(version) if version else None for version in versions)
         hide = redaction_of(request, context).of_change(*versions)
-        changes = field_changes(old, new, hide) if _may_see(request, context, key) else []
+        changes = field_changes(old, new, hide) if requester_of(request, context).may_see(key) else []
         named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
         outcome = _outcome(old is not None, new is not None)
         results.append(named | {"outcome": outcome, "changes": [change.document() for change in changes]})
@@ -260,10 +259,6 @@ def _exists(wanted: Filter, *views: View) -> bool | None:
         return None
     keys = (Key(*resource.key) for view in views for resource in view.list(wanted.kind))
     return any(map(wanted.has_key, keys))
-
-
-def _may_see(request: web.Request, context: Context, key: ResourceKey) -> bool:
-    return may_see(request, context, KINDS[key.kind], key)
 
 
 def _filter(request: web.Request) -> Filter:

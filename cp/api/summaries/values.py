@@ -13,7 +13,7 @@ from cp.api.requests.redaction import redaction_of
 from cp.api.routing import route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right, Scope
-from cp.http_errors import bad_parameter, not_found, too_many_rules
+from cp.http_errors import bad_parameter, not_allowed, not_found, too_many_rules
 from mesh.hostnames import SELECTORS
 from mesh.policy.inspection.provenance import Callee, sections_of
 from mesh.policy.merging.subset import TooManySubsets
@@ -58,7 +58,7 @@ def _callee(request: web.Request, view: View) -> Callee | None:
     if not kind and not port:
         return Callee(name) if name else None
     if kind not in SELECTORS:
-        raise bad_parameter("toType", f"{kind[:40]!r} is not allowed; allowed: {', '.join(SELECTORS)}")
+        raise not_allowed("toType", kind, SELECTORS)
     if port and not (port.isascii() and port.isdecimal() and len(port) <= 5):
         raise bad_parameter("port", f"{port[:40]!r} is not a port")
     resource = view.get(kind, request.match_info["mesh"], name)

@@ -23,10 +23,8 @@ def own_names() -> list[str]:
     """localhost, the host name, and the addresses of all interfaces."""
     hostname = socket.gethostname()
     found = {"127.0.0.1", "::1", *own_addresses()}
-    try:
+    with contextlib.suppress(OSError):  # the host name may not resolve
         found |= {str(info[4][0]).partition("%")[0] for info in socket.getaddrinfo(hostname, None)}
-    except OSError:
-        found |= set()  # the host name does not resolve
     names = [hostname] if hostname.isascii() and hostname != "localhost" else []
     return ["localhost", *names, *sorted(found)]
 
@@ -62,10 +60,15 @@ def default_address() -> str:
     with contextlib.suppress(OSError):
         candidates += _ipv4()
         candidates += _ipv6()
-    for address in map(ipaddress.ip_address, filter(None, candidates)):
-        if not address.is_loopback and not address.is_link_local:
-            return str(address)
-    return "127.0.0.1"
+    return next(filter(is_routable, candidates), "127.0.0.1")
+
+
+def is_routable(host: str) -> bool:
+    """Return whether other machines could reach this IP address; False for ""."""
+    if not host:
+        return False
+    address = ipaddress.ip_address(host)
+    return not (address.is_loopback or address.is_link_local)
 
 
 def _ipv4() -> Iterator[str]:

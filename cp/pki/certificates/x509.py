@@ -86,7 +86,7 @@ class Ca:
             raise InvalidCa(f"a certificate and its private key are required, both PEM: {error}") from None
         if key.public_key() != certified:
             raise InvalidCa("the private key does not match the certificate")
-        if not _may_sign(self.certificate):
+        if not is_ca(self.certificate):
             raise InvalidCa("the certificate is not a CA certificate (basic constraints)")
         self._key = key
         # Whether signing is so slow that it must not delay others.
@@ -203,19 +203,26 @@ def self_signed(
     return Pair(certificate.public_bytes(_PEM), private_pem(key))
 
 
+def extension_of[T: x509.ExtensionType](certificate: x509.Certificate, kind: type[T]) -> T | None:
+    """Return an extension of a certificate; None if it is absent. Raises ValueError if any is malformed."""
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
 def is_ca(certificate: x509.Certificate) -> bool:
     """Return whether its basic constraints allow it to sign certificates."""
     try:
         return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
+    except x509.ExtensionNotFound, ValueError:
         return False
 
 
 def host_names(certificate: x509.Certificate) -> list[str]:
     """Return the DNS names and IP addresses for which a certificate is valid."""
-    try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
+    names = extension_of(certificate, x509.SubjectAlternativeName)
+    if names is None:
         return []
     addresses = names.get_values_for_type(x509.IPAddress)
     return [*names.get_values_for_type(x509.DNSName), *map(str, addresses)]
@@ -250,10 +257,3 @@ def new_key(key: KeyType, bits: int = RSA_BITS) -> PrivateKey:
     if key == "ecdsa":
         return new_ec_key()
     return rsa.generate_private_key(public_exponent=65537, key_size=bits)
-
-
-def _may_sign(certificate: x509.Certificate) -> bool:
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound, ValueError:
-        return False

@@ -8,9 +8,7 @@ from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Writes
 from cp.runtime.settings.federation import zone_name
 from mesh.resource import ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
-from raftstore.types import Delete, Key
 
 # CAs expire without a change of the view.
 RESYNC_S = 60.0
@@ -44,21 +42,15 @@ class Identities:
         now_s = self._context.live.clock.now()
         # An identity that cannot be read is not deleted, so its MeshTrust and its keys are not left over.
         deletes = not any(key[:2] == ("MeshIdentity", mesh) for key in view.unreadable)
-        changes = [
-            (key, new)
+        changes = {
+            key: new
             for key, new in changes_of(view, mesh, zone, self._files.read, now_s)
             if key not in view.unreadable and (new is not None or deletes)
-        ]
+        }
         if not changes:
             return None
-        read = {key for key, _ in changes}
-        read |= {key._replace(kind="MeshIdentity") for key in read if key.kind == "MeshTrust"}
-        return Writes(
-            tuple(put_of(new) if new else Delete(Key(*key)) for key, new in changes),
-            tuple(require_unchanged(view, key) for key in sorted(read)),
-            "follows the MeshIdentities",
-            is_progress=True,
-        )
+        identities = [key._replace(kind="MeshIdentity") for key in changes if key.kind == "MeshTrust"]
+        return Writes.of(view, changes, "follows the MeshIdentities", inputs=identities, is_progress=True)
 
 
 CONTROLLER = Controller(

@@ -10,25 +10,14 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from cp.pki.certificates.x509 import Leaf, Pair, is_issued_by
+from cp.pki.certificates.x509 import Leaf, Pair, extension_of, is_issued_by
 from cp.pki.external.interface import ExternalError
-from raftstore.net.certificate_parts import PrivateKey, private_pem
+from raftstore.net.certificate_parts import PrivateKey, key_usage, private_pem
 
 CHAIN_LENGTH_MAX = 10
 # The CA's clock may be ahead by this much; the caller waits until the certificate is valid.
 AHEAD_S_MAX = 5.0
 _USAGES = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
-_ONLY_SIGNATURES = x509.KeyUsage(
-    digital_signature=True,
-    content_commitment=False,
-    key_encipherment=False,
-    data_encipherment=False,
-    key_agreement=False,
-    key_cert_sign=False,
-    crl_sign=False,
-    encipher_only=False,
-    decipher_only=False,
-)
 
 
 def signing_request(key: PrivateKey, uris: Sequence[str], *, with_usage: bool = False) -> bytes:
@@ -41,13 +30,13 @@ def signing_request(key: PrivateKey, uris: Sequence[str], *, with_usage: bool = 
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     builder = builder.add_extension(names, critical=True)
     if with_usage:
-        builder = builder.add_extension(_ONLY_SIGNATURES, critical=True)
+        builder = builder.add_extension(key_usage("digital_signature"), critical=True)
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
 def check_svid(leaf: Leaf) -> None:
     """Raise ExternalError if Envoy's SPIFFE validator, which the peers of a MeshIdentity use, would reject a leaf."""
-    usage = _extension(x509.load_pem_x509_certificate(leaf.pair.certificate), x509.KeyUsage)
+    usage = extension_of(x509.load_pem_x509_certificate(leaf.pair.certificate), x509.KeyUsage)
     if usage is None or usage.key_cert_sign or usage.crl_sign:
         raise ExternalError(
             "the certificate must have the extension keyUsage, without keyCertSign and cRLSign"
@@ -73,14 +62,14 @@ def verify_chain(response: bytes, key: PrivateKey, uris: Sequence[str], roots: b
     leaf, *others = _parsed(response, "the response")
     if leaf.public_key() != key.public_key():
         raise ExternalError("the certificate's key does not match the request")
-    names = _extension(leaf, x509.SubjectAlternativeName)
+    names = extension_of(leaf, x509.SubjectAlternativeName)
     given = names.get_values_for_type(x509.UniformResourceIdentifier) if names else []
     if different := sorted(set(given) ^ set(uris)):
         raise ExternalError(f"the CA must copy the URIs of the request; these differ: {', '.join(different)}")
-    constraints = _extension(leaf, x509.BasicConstraints)
+    constraints = extension_of(leaf, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
         raise ExternalError("the certificate is a CA certificate; the CA must issue leaf certificates")
-    usages, usage = _extension(leaf, x509.ExtendedKeyUsage), _extension(leaf, x509.KeyUsage)
+    usages, usage = extension_of(leaf, x509.ExtendedKeyUsage), extension_of(leaf, x509.KeyUsage)
     if (usages is not None and not set(usages) >= _USAGES) or (
         usage is not None and not usage.digital_signature
     ):
@@ -129,10 +118,8 @@ def _parsed(pem: bytes, what: str) -> list[x509.Certificate]:
 
 
 def _may_sign(certificate: x509.Certificate, intermediates_below: int) -> bool:
-    constraints, usage = (
-        _extension(certificate, x509.BasicConstraints),
-        _extension(certificate, x509.KeyUsage),
-    )
+    constraints = extension_of(certificate, x509.BasicConstraints)
+    usage = extension_of(certificate, x509.KeyUsage)
     if constraints is None or not constraints.ca or (usage is not None and not usage.key_cert_sign):
         return False
     return constraints.path_length is None or constraints.path_length >= intermediates_below
@@ -141,15 +128,6 @@ def _may_sign(certificate: x509.Certificate, intermediates_below: int) -> bool:
 def _is_valid(certificate: x509.Certificate, now_s: float) -> bool:
     begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return begin.timestamp() - AHEAD_S_MAX <= now_s < end.timestamp()
-
-
-def _extension[Extension: x509.ExtensionType](
-    certificate: x509.Certificate, kind: type[Extension]
-) -> Extension | None:
-    try:
-        return certificate.extensions.get_extension_for_class(kind).value
-    except x509.ExtensionNotFound:
-        return None
 
 
 def _pem(certificates: Sequence[x509.Certificate]) -> bytes:

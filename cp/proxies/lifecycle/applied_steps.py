@@ -113,10 +113,9 @@ def _note(
     is_current: IsCurrent,
 ) -> None:
     """Record the tokens of the steps that one proxy has newly applied, and have its status reported at once."""
-    node = connection.stream.node
-    if node is None or connection not in connections:
+    if connection not in connections:
         return
-    own, _, name = node.id.partition(".")
+    own, _, name = connection.stream.node_id.partition(".")
     tokens = tuple(
         running.token
         for mesh, running in rollouts.items()
@@ -141,7 +140,7 @@ def _note(
             return
         tokens = (switch.token,)
     connection.applied_steps = tokens
-    connections.report_soon(node.id)
+    connections.report_soon(connection.stream.node_id)
 
 
 def _has_applied_rollouts(stream: Stream, rollouts: Collection[Rollout]) -> bool:

@@ -147,12 +147,11 @@ class Connections:
 
     def stream_opened(self, stream: Stream) -> None:
         connection = self._open[stream.id] = Connection(stream, int(time.time() * 1000))
-        if stream.node is not None:
-            self._by_node.setdefault(stream.node.id, []).append(connection)
+        self._by_node.setdefault(stream.node_id, []).append(connection)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
         connection = self._open.get(stream.id)
-        if connection is None or stream.node is None:
+        if connection is None:
             return
         if isinstance(effect, Send):
             connection.responses += 1
@@ -162,12 +161,12 @@ class Connections:
             connection.acknowledged_s = time.time()
             connection.is_running |= effect.type_url == CLUSTER
         if not isinstance(effect, Send):
-            self._changed[stream.node.id] = None
+            self._changed[stream.node_id] = None
             # Only a NACK adds rejections.
             if connection.rejected or isinstance(effect, Nacked):
-                self._count_rejections(stream.node.id, connection)
+                self._count_rejections(stream.node_id, connection)
         if isinstance(effect, Acked) and effect.type_url == SECRET and connection.is_running:
-            self.report_soon(stream.node.id)
+            self.report_soon(stream.node_id)
 
     def report_soon(self, node_id: str) -> None:
         """Mark a connected proxy's status as urgent, so that it is reported before the next periodic flush."""
@@ -183,9 +182,9 @@ class Connections:
 
     def stream_closed(self, stream: Stream) -> None:
         connection = self._open.pop(stream.id, None)
-        if connection is None or stream.node is None:
+        if connection is None:
             return
-        node_id = stream.node.id
+        node_id = stream.node_id
         self._by_node[node_id].remove(connection)
         if not self._by_node[node_id]:
             del self._by_node[node_id]

@@ -223,8 +223,7 @@ class Departures:
             and last.state != "goodbye"
             and self._is_revoked_instance(proxy, view)
         ):
-            write, precondition = newest_replaced(insight, replace(last, state="goodbye"))
-            return Writes((write,), (precondition,), "instances were revoked")
+            return newest_replaced(insight, replace(last, state="goodbye"), "instances were revoked")
         node_id = slot_of(last)[0] if last is not None else ""
         if proxy is not None and is_open(last):
             if (away := self._seen.pop(key, None)) and away.is_unreachable and self._delays.holds:

@@ -164,9 +164,9 @@ def _delete_outdated(context: Context, key: None, view: View, now: float) -> Res
     records = outdated_drains(view)[:DELETED_AT_ONCE]
     if not records:
         return None
-    deletions = tuple(Delete(Key(*record.key)) for record in records)
-    preconditions = tuple(require_unchanged(view, record.key) for record in records)
-    return Writes(deletions, preconditions, "drained instances are gone", is_progress=True)
+    return Writes.of(
+        view, {record.key: None for record in records}, "drained instances are gone", is_progress=True
+    )
 
 
 CONTROLLER = Controller(

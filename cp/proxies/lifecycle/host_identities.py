@@ -13,7 +13,6 @@ from mesh.admission.host_identities import (
 )
 from mesh.records import HOST_IDENTITIES
 from mesh.resource import IDENTITY_SERVICE, ResourceKey
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 
@@ -37,8 +36,7 @@ def record_identity(context: Context, key: ResourceKey, view: View, now: float) 
     if IDENTITY_SERVICE in dataplane.labels or entry in recorded or host_entry(dataplane) in recorded:
         entry = host_entry(dataplane)
     record = HOST_IDENTITIES.resource(recorded | {entry: chosen}, key.mesh)
-    unchanged = (require_unchanged(view, record.key), require_unchanged(view, key))
-    return Writes((put_of(record),), unchanged, "hosts keep their identities")
+    return Writes.of(view, {record.key: record}, "hosts keep their identities", inputs=[key])
 
 
 CONTROLLER = Controller(

@@ -23,14 +23,14 @@ from msgspec.structs import replace as changed
 
 from cp.proxies.lifecycle.presence import newest, newest_replaced, ownership_kept
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
-from mesh.documents.codec import encode_value
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.pods import is_pod
 from mesh.proxies.insights import insight_key
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey
+from mesh.transactions import put_of
 from mesh.view import View
-from raftstore.types import Key, Put, VersionIs
+from raftstore.types import Key, VersionIs
 
 CAUSE = "health of services"
 # The values of Envoy's HealthStatus that count as a success. All others mean that a check failed.
@@ -181,18 +181,14 @@ def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
         return None
     if proxy.is_draining is None or proxy.is_draining == (last.state == "draining"):
         return None
-    write, precondition = newest_replaced(
-        insight, changed(last, state="draining" if proxy.is_draining else None)
+    return newest_replaced(
+        insight, changed(last, state="draining" if proxy.is_draining else None), "proxies drain"
     )
-    return Writes((write,), (precondition,), "proxies drain")
 
 
 def _state_change(dataplane: Resource[Dataplane], networking: object, insight: Resource | None) -> Writes:
     """Return the writes that store new inbound states, without changing whether the proxy owns its Dataplane."""
     updated = replace(dataplane, spec=changed(dataplane.spec, networking=networking))
-    write, precondition = (
-        Put(Key(*dataplane.key), encode_value(updated)),
-        VersionIs(Key(*dataplane.key), dataplane.version),
-    )
+    precondition = VersionIs(Key(*dataplane.key), dataplane.version)
     more, unchanged = ownership_kept(dataplane, insight)
-    return Writes((write, *more), (precondition, *unchanged), CAUSE)
+    return Writes((put_of(updated), *more), (precondition, *unchanged), CAUSE)

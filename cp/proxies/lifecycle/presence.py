@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from mesh.documents.codec import encode_value
+from cp.runtime.reconciliation.reconciler import Writes
 from mesh.kinds.observability.insights import (
     DataplaneInsight,
     DiscoveryServiceStats,
@@ -26,7 +26,8 @@ from mesh.kinds.observability.insights import (
 from mesh.proxies.credential import Credential
 from mesh.proxies.insights import THIS_VERSION, belongs_to_proxy, registered_version
 from mesh.resource import CREDENTIAL, Resource
-from raftstore.types import Key, Precondition, Put, VersionIs, Write
+from mesh.transactions import put_of
+from raftstore.types import Key, Precondition, VersionIs, Write
 from xds.protocol.status import StreamStatus, TypeStatus
 from xds.types import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE
 
@@ -139,20 +140,22 @@ def record_status[Insight: (DataplaneInsight, ZoneProxyInsight)](
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
-def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Precondition]:
-    """Return the write that replaces an insight's newest stream, and the precondition that the insight is unchanged."""
-    streams = (*insight.spec.subscriptions[:-1], stream)
-    spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
-    key = Key(*insight.key)
-    return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
+def newest_replaced(insight: Resource, stream: DiscoverySubscription, cause: str) -> Writes:
+    """Return the write that replaces an insight's newest stream, on the condition that the insight is unchanged."""
+    return _updated(insight, cause, subscriptions=(*insight.spec.subscriptions[:-1], stream))
 
 
-def credential_replaced(insight: Resource, credential: Credential) -> tuple[Write, Precondition]:
-    """Return the write that replaces an insight's token metadata, and the precondition that it is unchanged."""
-    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(credential)}
-    spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
-    key = Key(*insight.key)
-    return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
+def credential_replaced(insight: Resource, credential: Credential, cause: str) -> Writes:
+    """Return the write that replaces an insight's token metadata, on the condition that it is unchanged."""
+    return _updated(
+        insight, cause, metadata={**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(credential)}
+    )
+
+
+def _updated(insight: Resource, cause: str, **fields: object) -> Writes:
+    spec = replace(insight.spec, registered_version=registered_version(insight), **fields)
+    unchanged = VersionIs(Key(*insight.key), insight.version)
+    return Writes((put_of(Resource(*insight.key, spec=spec)),), (unchanged,), cause)
 
 
 def reconnect_s(proxies: int, admitted_per_s: float) -> float:
@@ -186,9 +189,8 @@ def ownership_kept(
     """
     if insight is None or not belongs_to_proxy(proxy, insight):
         return (), ()
-    key = Key(*insight.key)
     changed = dataclasses.replace(insight, spec=replace(insight.spec, registered_version=THIS_VERSION))
-    return (Put(key, encode_value(changed)),), (VersionIs(key, insight.version),)
+    return (put_of(changed),), (VersionIs(Key(*insight.key), insight.version),)
 
 
 # --- status of a stream --------------------------------------------------------------------

@@ -62,10 +62,9 @@ class Removal:
             mesh: sum(hold is not None for hold in holds.values()) for mesh, holds in unreachable.items()
         }
         before, self._held = self._held, {mesh: count for mesh, count in counts.items() if count}
-        if (metrics := self._context.live.metrics) is not None:
-            metrics.observe_unreachable(
-                {mesh: (len(unreachable[mesh]), count) for mesh, count in counts.items()}
-            )
+        self._context.live.metrics.observe_unreachable(
+            {mesh: (len(unreachable[mesh]), count) for mesh, count in counts.items()}
+        )
         for mesh in sorted(self._held.keys() | before.keys()):
             where = f"mesh {mesh!r}" if mesh else "zone proxies"
             if mesh not in self._held:

@@ -20,7 +20,6 @@ from cp.proxies.lifecycle.presence import stream_status
 from cp.proxies.lifecycle.served_proxies import Report
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import MtlsInsight
-from xds.config_source import NodeInfo
 from xds.server.stream_admission import Peer
 
 # The most insights that one flush writes. At 1 KB each and one flush in ten seconds, they add 50 KB/s to the log.
@@ -82,13 +81,11 @@ class Reporter:
         """Report up to `limit` streams whose status has changed. Returns their number."""
         taken = self._connections.take_changed(limit, only_urgent=only_urgent)
         for connection in taken:
-            node = connection.stream.node
-            if node is not None:
-                self._report(connection.stream.peer, self._report_of(node, connection))
+            self._report(connection.stream.peer, self._report_of(connection))
         return len(taken)
 
-    def _report_of(self, node: NodeInfo, connection: Connection) -> Report:
-        mesh, _, name = node.id.partition(".")
+    def _report_of(self, connection: Connection) -> Report:
+        mesh, _, name = connection.stream.node_id.partition(".")
         issued = self._issued(mesh, name) if mesh else None
         certificate = issued and MtlsInsight(
             issued_backend=issued.backend,

@@ -17,7 +17,7 @@ from cp.auth.issued.holders import OF_EGRESS, Holder, has_revoked_token, holders
 from cp.proxies.lifecycle.presence import credential_replaced
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.controller import Context, Controller
-from cp.runtime.reconciliation.reconciler import Result, Writes
+from cp.runtime.reconciliation.reconciler import Result
 from cp.runtime.settings.federation import zone_name
 from cp.write.operations import PutOp
 from cp.write.writer import Origin, ResourceWriter
@@ -70,8 +70,7 @@ class _RevokedTokens:
             self._context.enqueue(mesh)
         if insight is None or not is_revoked or self._is_global or credential_in(insight).revoked:
             return None
-        write, unchanged = credential_replaced(insight, replace(credential_in(insight), revoked=True))
-        return Writes((write,), (unchanged,), _CAUSE)
+        return credential_replaced(insight, replace(credential_in(insight), revoked=True), _CAUSE)
 
     def _due_time(self, insight: Resource, now: float) -> float:
         """Return the time at which a proxy with a revoked token counts as having no other."""

@@ -55,7 +55,6 @@ from cp.proxies.lifecycle.presence import (
 )
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
-from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import (
     DataplaneInsight,
     DiscoverySubscription,
@@ -80,8 +79,9 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
-from raftstore.types import Absent, Commit, Exists, Key, Op, Precondition, Put, VersionIs, Write
+from raftstore.types import Commit, Exists, Key, Op, Precondition, VersionIs, Write
 from xds.config_source import StreamRefused
 
 # Timeout for the admission of a stream: it may wait for a Dataplane that another replica has just written, or for the
@@ -128,6 +128,7 @@ class Registration:
         problem: The reason why the resource that the proxy sent cannot be written, if any.
         on_reconciled: Called when the result of `ServedProxies.is_admitted` may have changed.
         superseded_by: The ID of a newer stream of the same proxy in the log; "" if there is none.
+        is_replaced: Whether its runner has reported that an upgrade has replaced this Envoy.
         is_unconfirmed: Whether the client has yet to answer a ping since the stream was superseded.
         probe: Pings the client. Its answer arrives as a call of `ServedProxies.confirm_alive`.
         waits_until: For a duplicate, the monotonic time until which the registered proxy may answer.
@@ -148,6 +149,7 @@ class Registration:
     problem: Problem | None = None
     on_reconciled: Callable[[], None] = lambda: None
     superseded_by: str = ""
+    is_replaced: bool = False
     is_unconfirmed: bool = False
     probe: Callable[[], None] = lambda: None
     waits_until: float | None = None
@@ -464,8 +466,8 @@ class ServedProxies:
             spec = replace(spec, drain=drain)
         if spec is kept:
             return registration.probation_end(now)
-        write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))
-        unchanged = _unchanged(proxy.key, insight)
+        write = put_of(Resource(*insight_key(proxy.key), spec=spec))
+        unchanged = require_unchanged(view, insight_key(proxy.key))
         if planned is not None:
             actor, preconditions = f"proxy {proxy.mesh}.{proxy.name}", (*planned.preconditions, unchanged)
             return Writes((*planned.writes, write), preconditions, "proxy registration", actor)
@@ -491,10 +493,12 @@ class ServedProxies:
                 continue
             proxy = stream.proxy
             is_other_run = last is not None and last.run_id != proxy.run_id
-            is_predecessor = proxy.run_id in replaced or proxy.is_predecessor_of(recorded_metadata)
+            # Remember it: the insight is deleted when the proxy stops, and an old Envoy may be the last to exit.
+            stream.is_replaced |= is_other_run and proxy.run_id in replaced
+            is_predecessor = is_other_run and proxy.is_predecessor_of(recorded_metadata)
             # Its successor may have connected a moment earlier, and not be recorded yet.
             follows_successor = chosen is not None and proxy.is_predecessor_of(chosen.proxy.metadata)
-            if follows_successor or (is_other_run and is_predecessor):
+            if stream.is_replaced or is_predecessor or follows_successor:
                 # It reconnects while it drains, and must not bring back its former Dataplane and version.
                 stream.current = True
             else:
@@ -564,10 +568,8 @@ def _probe_for_duplicate(registration: Registration, duplicate: DuplicateProxy |
 
 def _duplicate_writes(insight: Resource, duplicate: DuplicateProxy) -> Writes:
     """Return the write that records a duplicate in an insight's newest subscription."""
-    write, precondition = newest_replaced(
-        insight, replace(insight.spec.subscriptions[-1], duplicate=duplicate)
-    )
-    return Writes((write,), (precondition,), "second machines claimed the names of proxies")
+    stream = replace(insight.spec.subscriptions[-1], duplicate=duplicate)
+    return newest_replaced(insight, stream, "second machines claimed the names of proxies")
 
 
 def disconnect_writes(
@@ -587,11 +589,9 @@ def disconnect_writes(
     """
     unreachable = is_late and not has_deregistered(insight)
     spec = replace(insight.spec, registered_version=registered_version(insight))
-    write = Put(
-        Key(*insight.key), _encoded(key, record_disconnect(spec, now, status, unreachable=unreachable))
-    )
+    write = put_of(Resource(*insight.key, spec=record_disconnect(spec, now, status, unreachable=unreachable)))
     cause = "proxies became unreachable" if unreachable else "proxies disconnected"
-    return Writes((write,), (_unchanged(key, insight), Exists(Key(*key))), cause)
+    return Writes((write,), (VersionIs(Key(*insight.key), insight.version), Exists(Key(*key))), cause)
 
 
 def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool:
@@ -602,16 +602,6 @@ def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool
     """
     return commit is None or any(
         event.op is Op.DELETE and event.key == Key(*proxy) and event.actor == ACTOR for event in commit.events
-    )
-
-
-def _encoded[Insight: (DataplaneInsight, ZoneProxyInsight)](proxy: ResourceKey, spec: Insight) -> bytes:
-    return encode_value(Resource(*insight_key(proxy), spec=spec))
-
-
-def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Precondition:
-    return (
-        Absent(Key(*insight_key(proxy))) if insight is None else VersionIs(Key(*insight.key), insight.version)
     )
 
 

@@ -14,7 +14,6 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.records import CALLED
 from mesh.records.loading import Caller, Place, called_by, places_in
 from mesh.records.values import Called
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 
 # The learned destinations of one workload: a record of some 20 kB. Its proxies ask for the others after each start.
@@ -102,9 +101,7 @@ class DestinationLearner:
             return None
         after = Called(tuple(caller), {str(place): places[place] for place in sorted(places)}, is_observed)
         record = CALLED.resource(after, caller.suffix)
-        return Writes(
-            (put_of(record),), (require_unchanged(view, record.key),), "workloads called destinations"
-        )
+        return Writes.of(view, {record.key: record}, "workloads called destinations")
 
 
 def _is_overdue(

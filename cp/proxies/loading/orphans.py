@@ -10,9 +10,7 @@ from mesh.records.loading import Caller, has_proxies
 from mesh.records.record import Record
 from mesh.records.values import Called, DirectAccess
 from mesh.resource import Resource
-from mesh.transactions import require_unchanged
 from mesh.view import View
-from raftstore.types import Delete, Key
 
 # Records without a Dataplane that are kept for jobs that come back. A proxy may register under ever new names.
 ORPHANS_MAX = 1_000
@@ -57,9 +55,7 @@ def reconcile(context: Context, key: None, view: View, now: float) -> Result:
     records = outdated(view, oldest_s * 1000)[:DELETED_AT_ONCE]
     if not records:
         return None
-    deletions = tuple(Delete(Key(*record.key)) for record in records)
-    preconditions = tuple(require_unchanged(view, record.key) for record in records)
-    return Writes(deletions, preconditions, "workloads are gone", is_progress=True)
+    return Writes.of(view, {record.key: None for record in records}, "workloads are gone", is_progress=True)
 
 
 CONTROLLER = Controller(

@@ -133,12 +133,7 @@ class Balancer:
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(self._settings.balance_interval)
-            try:
-                await self.check(live.view, loop.time())
-            except Exception:
-                log.exception(
-                    "stream balancing: check failed, retrying in %g s", self._settings.balance_interval
-                )
+            await self.check(live.view, loop.time())
 
     async def check(self, view: View, now: float) -> list[str]:
         """Disconnect surplus proxies. Returns the ids of their nodes."""
@@ -151,11 +146,7 @@ class Balancer:
         mine, tolerance = len(self._connections), self._settings.balance_tolerance
         too_many = surplus(mine, siblings, elsewhere, len(serving), tolerance)
         candidates = self._newest_first() if too_many else []
-        by_node = {
-            candidate.stream.node.id: candidate
-            for candidate in candidates
-            if candidate.stream.node is not None
-        }
+        by_node = {candidate.stream.node_id: candidate for candidate in candidates}
         chosen = self._shedding.choose(serving, too_many, list(by_node), now)
         if chosen:
             log.info(

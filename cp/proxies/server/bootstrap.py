@@ -37,6 +37,7 @@ from cp.proxies.server.bootstrap_config import (
     to_yaml,
 )
 from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decode_request, metadata_of
+from cp.runtime.settings.schema import Config
 from dp.control_plane import FORMAT_HEADER
 from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.mistakes import find_mistakes
@@ -51,7 +52,7 @@ from mesh.policy.proxyless import mesh_refusal
 from mesh.proxies import capabilities
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
-from mesh.reader import NoResources, Reader
+from mesh.reader import Reader
 from mesh.records.loading import loading_of
 from mesh.resource import PROXYLESS, Resource, is_proxyless
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
@@ -75,9 +76,6 @@ NOT_A_CA = (
     "tlsCertFile and generate a new join token"
 )
 
-# Finds a stored resource by kind, mesh and name.
-type Find = Callable[[str, str, str], Resource | None]
-
 
 @dataclass(frozen=True, slots=True)
 class Settings:
@@ -86,35 +84,15 @@ class Settings:
     Attributes:
         cert_pem: The certificate that the data-plane server presents, with its chain.
         ca_pem: Returns the CA for proxies that bring none. With b"", they trust the certificate itself.
-        xds_host: The host to which proxies connect; "" for the host of their request.
-        xds_port: The port to which proxies connect; 0 for `listen_port`.
-        admin_socket: Whether Envoy's admin interface is a Unix socket, if the runner supports that.
-        traffic: Whether proxies report their traffic.
-        stats_interval_s: Returns how often a new proxy sends statistics; 0 while it must not.
-        lean_stats: Whether a new sidecar omits most per-destination statistics.
-        filter_discovery: Whether a new proxy gets its filters by ECDS.
+        stats_interval_s: Returns how often a new proxy sends statistics; 0 while it must not. None if proxies do not
+            report their traffic.
     """
 
+    config: Config
     cert_pem: bytes
     listen_port: int
     ca_pem: Callable[[], bytes] = bytes
-    xds_host: str = ""
-    xds_port: int = 0
-    connect_timeout: str = "1s"
-    admin_address: str = "127.0.0.1"
-    admin_port: int = 9901
-    admin_socket: bool = True
-    admin_access_log: str = "/dev/null"
-    hds: bool = True
-    traffic: bool = False
-    stats_interval_s: Callable[[], float] = lambda: 0.0
-    lean_stats: bool = False
-    filter_discovery: bool = False
-    dp_token_required: bool = True
-    zone_token_required: bool = True
-    reloadable_tokens: bool = False
-    reread_token_files: bool = False
-    gateway_connections_max: int = 50_000
+    stats_interval_s: Callable[[], float] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,23 +104,14 @@ class BootstrapResponse:
 
 
 class Bootstrap:
-    """Handles bootstrap requests, based on the current view.
+    """Handles bootstrap requests, based on the current view."""
 
-    Args:
-        policies: Returns the view whose policies tell a runner which of its ports are permissive.
-    """
-
-    def __init__(
-        self,
-        settings: Settings,
-        find: Find,
-        admission: Authenticator,
-        policies: Callable[[], Reader] = NoResources,
-    ) -> None:
+    def __init__(self, settings: Settings, view: Callable[[], Reader], admission: Authenticator) -> None:
         self._settings = settings
-        self._policies = policies
+        self._params = settings.config.bootstrap_server.params
+        self._authn = settings.config.dp_server.authn
+        self._view = view
         self._admission = admission
-        self._find = find
         self._certificate = x509.load_pem_x509_certificate(settings.cert_pem)
 
     def routes(self) -> list[web.RouteDef]:
@@ -177,9 +146,9 @@ class Bootstrap:
         self._require_token(request, proxy_type)
         resource = await self._resource(request, proxy_type, source)
         self._check_proxyless(request, resource)
-        admin_port = self._admin_port(resource)
         addresses = self._addresses(request)
-        interval_s = self._settings.stats_interval_s() if self._settings.traffic else 0.0
+        config, stats_interval_s = self._settings.config, self._settings.stats_interval_s
+        interval_s = stats_interval_s() if stats_interval_s is not None else 0.0
         flags = self._flags(request, resource, proxy_type, counts_traffic=bool(interval_s))
         counting = capabilities.TRAFFIC_STATS in flags
         parameters = Parameters(
@@ -191,15 +160,16 @@ class Bootstrap:
             proxy_type=proxy_type,
             workdir=request.workdir or "",
             features=flags,
-            token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
-            token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
-            admin=self._admin(request, admin_port),
-            hds=self._settings.hds,
-            load_reports=self._settings.traffic and proxy_type == SIDECAR and not counting,
+            token="" if self._authn.enable_reloadable_tokens else request.dataplane_token or "",
+            token_path=(request.dataplane_token_path or "") if self._authn.enable_reloadable_tokens else "",
+            admin=self._admin(request, resource),
+            hds=config.dp_server.hds.enabled,
+            load_reports=stats_interval_s is not None and proxy_type == SIDECAR and not counting,
             stats_interval_s=interval_s if counting else 0.0,
-            connect_timeout=self._settings.connect_timeout,
+            # Envoy only accepts seconds, not "250ms".
+            connect_timeout=f"{self._params.xds_connect_timeout:.9f}".rstrip("0").rstrip(".") + "s",
             builtin_gateway=proxy_type == SIDECAR and resource.spec.is_builtin_gateway,
-            gateway_connections_max=self._settings.gateway_connections_max,
+            gateway_connections_max=config.proxy.gateway.global_downstream_max_connections,
             heap_bytes_max=(request.resources and request.resources.max_heap_size_bytes) or 0,
             fail_over=bool(request.cp_addresses),
             envoy_release=request.envoy,
@@ -211,7 +181,7 @@ class Bootstrap:
         }
         if proxy_type == SIDECAR and request.cp_addresses is not None:  # our own runner
             sidecar["dataplaneNetworking"] = _redirected_networking(resource.spec.networking)
-            if applications := watched_applications(self._policies(), resource):
+            if applications := watched_applications(self._view(), resource):
                 sidecar["dataplaneNetworking"]["applications"] = applications
             if checks := declared_checks(resource):
                 sidecar["dataplaneNetworking"]["checks"] = checks
@@ -233,7 +203,7 @@ class Bootstrap:
                 f'labels["{PROXYLESS}"]: must be "true" for `raftmesh dp run --proxyless`, and only for that; change '
                 "the Dataplane or the command",
             )
-        if is_wanted and (refusal := mesh_refusal(self._find("Mesh", "", resource.mesh))):
+        if is_wanted and (refusal := mesh_refusal(self._view().get("Mesh", "", resource.mesh))):
             raise BootstrapError(422, f"--proxyless: {refusal}")
 
     def _flags(
@@ -241,36 +211,36 @@ class Bootstrap:
     ) -> list[str]:
         """Return the feature flags of the proxy's node: those of its runner, and those of our settings."""
         is_sidecar = proxy_type == SIDECAR
-        discovers_filters = self._settings.filter_discovery and not is_proxyless(resource.labels)
+        discovers_filters = self._params.filter_discovery and not is_proxyless(resource.labels)
         wanted = {
             capabilities.TRAFFIC_STATS: counts_traffic,
             capabilities.FILTER_DISCOVERY: discovers_filters,
             capabilities.HTTP_FILTER_DISCOVERY: discovers_filters,
-            capabilities.LEAN_STATS: is_sidecar and self._settings.lean_stats,
+            capabilities.LEAN_STATS: is_sidecar and self._params.lean_stats,
             # An older replica ignores this flag, so it would change the listeners of a proxy that moves to it.
-            capabilities.OTEL_LOG_SERVICE: Feature.OTEL_LOG_SERVICE.is_enabled(self._policies()),
+            capabilities.OTEL_LOG_SERVICE: Feature.OTEL_LOG_SERVICE.is_enabled(self._view()),
             capabilities.DELTA: is_sidecar and self._is_on_demand(resource),
         }
         settings = [flag for flag, is_wanted in wanted.items() if is_wanted]
         return capabilities.node_flags(request.features or (), request.versions, settings)
 
     def _is_on_demand(self, dataplane: Resource) -> bool:
-        mesh = self._find("Mesh", "", dataplane.mesh)
+        mesh = self._view().get("Mesh", "", dataplane.mesh)
         return loading_of(dataplane, mesh) == "OnDemand"
 
     def _rereading(self, config: dict[str, Any], request: BootstrapRequest) -> dict[str, Any]:
         """Let the Envoy of a runner that does not renew its token, such as kuma-dp, use a replaced token file."""
         envoy = str(((request.version and request.version.envoy) or {}).get("version"))
         path = request.dataplane_token_path
-        if not (self._settings.reread_token_files and path and can_read_token(envoy)):
+        if not (self._authn.reread_token_files and path and can_read_token(envoy)):
             return config
         return config if request.announced.renews_token else reading_token(config, path, keep_header=True)
 
     def _require_token(self, request: BootstrapRequest, proxy_type: str) -> None:
-        settings = self._settings
-        required = settings.dp_token_required if proxy_type == SIDECAR else settings.zone_token_required
-        given = request.dataplane_token_path if settings.reloadable_tokens else request.dataplane_token
-        if required and not given:
+        authn = self._authn
+        of_proxy = authn.dp_proxy if proxy_type == SIDECAR else authn.zone_proxy
+        given = request.dataplane_token_path if authn.enable_reloadable_tokens else request.dataplane_token
+        if of_proxy.type != "none" and not given:
             raise BootstrapError(422, TOKEN_REQUIRED)
 
     async def _resource(self, request: BootstrapRequest, proxy_type: str, source: str) -> Resource:
@@ -288,7 +258,7 @@ class Bootstrap:
         if not request.name:
             raise BootstrapError(422, "name: cannot be empty")
         await self._admit(request, proxy_type, f"{mesh}.{request.name}", None, source)
-        resource = self._find(kind, mesh, request.name)
+        resource = self._view().get(kind, mesh, request.name)
         if resource is None or resource.spec.networking is None:
             raise BootstrapError(404)
         return resource
@@ -305,7 +275,7 @@ class Bootstrap:
 
         Envoy would retry for ever instead. A token that Envoy reads from a file is not part of the request.
         """
-        if self._settings.reloadable_tokens and not request.dataplane_token:
+        if self._authn.enable_reloadable_tokens and not request.dataplane_token:
             return
         metadata = {"dataplane.proxyType": proxy_type}
         if document is not None:
@@ -320,9 +290,8 @@ class Bootstrap:
     # --- how the proxy finds and trusts the control plane ---------------------------------------
 
     def _addresses(self, request: BootstrapRequest) -> Sequence[tuple[str, int]]:
-        settings = self._settings
-        own_port = settings.xds_port or settings.listen_port
-        own = (settings.xds_host or request.host or "localhost", own_port)
+        own_port = self._params.xds_port or self._settings.listen_port
+        own = (self._params.xds_host or request.host or "localhost", own_port)
         listed = [_address(url, own_port) for url in (request.cp_addresses or [])[:CP_ADDRESSES_MAX]]
         # This control plane comes first: it is alive, and the proxy has verified its name.
         return list(dict.fromkeys([own, *listed] if own in listed or not listed else listed))
@@ -355,17 +324,14 @@ class Bootstrap:
 
     # --- Envoy's admin interface ----------------------------------------------------------------
 
-    def _admin_port(self, resource: Resource) -> int:
-        admin = resource.spec.networking.admin
-        return (admin.port if admin is not None and admin.port else 0) or 0
-
-    def _admin(self, request: BootstrapRequest, configured_port: int) -> Admin | None:
+    def _admin(self, request: BootstrapRequest, resource: Resource) -> Admin | None:
         """Return the address of Envoy's admin interface: a Unix socket if possible, otherwise a port, or None.
 
         With a socket, many proxies can share a host, and applications cannot stop them.
         """
-        settings = self._settings
-        log, address = settings.admin_access_log, settings.admin_address
+        params, declared = self._params, resource.spec.networking.admin
+        configured_port = (declared and declared.port) or 0
+        log, address = params.admin_access_log_path, params.admin_address
         path = f"{request.workdir}/{ADMIN_SOCKET}"
         if not request.workdir or len(path) > SOCKET_PATH_MAX:
             path = ""
@@ -376,14 +342,14 @@ class Bootstrap:
         in_pod = request.announced.in_pod
         if path and request.cp_addresses is not None and (in_pod or not configured_port):
             return Admin(path=path, port=configured_port or offered, access_log=log)
-        port = configured_port or offered or settings.admin_port
-        if not settings.admin_socket or request.release < ADMIN_SOCKET_SINCE:
+        port = configured_port or offered or params.admin_port
+        if not params.envoy_admin_unix_socket or request.release < ADMIN_SOCKET_SINCE:
             path = ""
         return Admin(address, port, path, log) if port else None
 
     def _applications(self, resource: Resource) -> Iterator[dict[str, Any]]:
         """The applications whose metrics the runner adds to those of Envoy, by `Mesh.metrics`."""
-        mesh = self._find("Mesh", "", resource.mesh) if DATAPLANE.owns(resource) else None
+        mesh = self._view().get("Mesh", "", resource.mesh) if DATAPLANE.owns(resource) else None
         settings = prometheus_of(mesh and mesh.spec, resource.spec)
         for application in settings.aggregate if settings is not None else ():
             if application.enabled is not False:

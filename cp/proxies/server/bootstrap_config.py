@@ -10,7 +10,6 @@ filter that reads the token from its file, and sends our own runner the same val
 """
 
 import base64
-import ipaddress
 import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from dp.envoy.runtime_flags import STATIC_LAYER, flags_for
 from dp.envoy.stats_tags import FASTER
 from dp.envoy.token_file import TAP, token_filters
 from mesh.proxies.capabilities import Capabilities, capabilities_of
+from mesh.proxies.host_addresses import is_ip
 from xds.ecds.early_denial import DELAYED_ROUTE_SELECTION
 from xds.envoy.messages.lean_stats import EXCLUDED
 from xds.server.stat_reports import INTERVAL_HEADER, NODE_HEADER, TYPE_HEADER, UPTIME
@@ -444,7 +444,7 @@ def _cluster(
 
 def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     addresses = [{"socketAddress": {"address": host, "portValue": port}} for host, port in p.addresses]
-    numeric = all(_is_ip(host) for host, _ in p.addresses)
+    numeric = all(is_ip(host) for host, _ in p.addresses)
     # A control plane that lost power does not close its connections: pings detect that. They would cost more than the
     # load reports, if those are alone on a connection.
     is_pinged = p.fail_over and (name == p.ads_cluster or (p.hds and name != TAP))
@@ -503,14 +503,6 @@ def _validation(p: Parameters) -> dict[str, Any]:
             "trustedCa": {"inlineBytes": _base64(p.ca_pem)},
         },
     }
-
-
-def _is_ip(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _base64(data: bytes) -> str:

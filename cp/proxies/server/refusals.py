@@ -30,7 +30,6 @@ from mesh.records import REFUSAL
 from mesh.records.refusals import Refusal
 from mesh.resource import ResourceKey
 from mesh.tasks.token_bucket import TokenBucket
-from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftmesh_api.transport.limits import TOKEN_CHARS_MAX
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
@@ -166,7 +165,7 @@ class Refusals:
             self.pending.pop(suffix, None)
             return None
         record = REFUSAL.resource(refusal, suffix)
-        return Writes((put_of(record),), (require_unchanged(view, record.key),), "proxies were refused")
+        return Writes.of(view, {record.key: record}, "proxies were refused")
 
 
 class RecordingAuthenticator(NamedTuple):

@@ -33,7 +33,6 @@ from cp.proxies.lifecycle.presence import newest, newest_replaced
 from cp.proxies.lifecycle.reauthorization import REAUTHORIZED, Delivery, Result, deliver
 from cp.proxies.server.bootstrap import HTTP_STATUS, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
-from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.queries import ask_all
 from cp.runtime.view.live import LiveView
 from dp.envoy.run_id import run_id_of
@@ -46,7 +45,6 @@ from mesh.tasks.token_bucket import TokenBucket
 from raftmesh_api.drains import DrainRequest
 from raftstore.errors import StoreError
 from raftstore.port import Store, Workers
-from raftstore.types import Txn
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.server.addresses import plain_address
 
@@ -246,10 +244,7 @@ class RunnerReports:
             if state == last.state and not budget.take(key, time.monotonic()):
                 raise BootstrapError(503, _TOO_MANY)
             cause = "proxy reported on its host" if state == last.state else "proxy deregistered"
-            write, precondition = newest_replaced(insight, wanted)
-            index = (
-                await self._store.submit(Txn((write,), (precondition,), ACTOR, request_id(), cause))
-            ).index
+            index = (await self._store.submit(newest_replaced(insight, wanted, cause).transaction())).index
         raise TimeoutError
 
 

@@ -36,7 +36,6 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView
 from mesh.records.loading import Caller, Place
-from mesh.resource import Resource
 from raftstore.port import Store, Workers
 from xds.config_source import WatchToken
 from xds.envoy.proxies.mesh_sources import MeshSources
@@ -106,7 +105,7 @@ class Proxies:
     ) -> None:
         self._workers = workers
         self._config, self._store, self._live, self._connections = config, store, live, connections
-        self._renewal = TokenRenewal(store, live, config, live.clock.now)
+        self._renewal = TokenRenewal(store, live, config)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews, pods=pods)
         self.refusals = Refusals(live, config, pods)
         self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
@@ -139,8 +138,7 @@ class Proxies:
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
         listening = ListeningObserver(lambda: live.view, self._registrar.listens)
         traffic = sinks.traffic
-        self._collects_traffic = traffic is not None
-        self._stats_interval_s = traffic.stats_interval_s if traffic is not None else lambda: 0.0
+        self._stats_interval_s = traffic.stats_interval_s if traffic is not None else None
         self._ads = AdsServer(
             source,
             self._stream_admission(limiter),
@@ -195,33 +193,16 @@ class Proxies:
         server = self._config.dp_server
         cert, _ = server_files(self._config, server.tls_cert_file, server.tls_key_file)
         tls = proxies_context(self._config)
-        params = self._config.bootstrap_server.params
         settings = Settings(
+            config=self._config,
             cert_pem=read_certificates(cert),
             ca_pem=partial(trust_anchors, self._config, Path(cert)),
             listen_port=listening.getsockname()[1],
-            xds_host=params.xds_host,
-            xds_port=params.xds_port,
-            # Envoy only accepts seconds, not "250ms".
-            connect_timeout=f"{params.xds_connect_timeout:.9f}".rstrip("0").rstrip(".") + "s",
-            admin_address=params.admin_address,
-            admin_port=params.admin_port,
-            admin_socket=params.envoy_admin_unix_socket,
-            admin_access_log=params.admin_access_log_path,
-            hds=server.hds.enabled,
-            traffic=self._collects_traffic,
             stats_interval_s=self._stats_interval_s,
-            filter_discovery=params.filter_discovery,
-            lean_stats=params.lean_stats,
-            dp_token_required=server.authn.dp_proxy.type != "none",
-            zone_token_required=server.authn.zone_proxy.type != "none",
-            reloadable_tokens=server.authn.enable_reloadable_tokens,
-            reread_token_files=server.authn.reread_token_files,
-            gateway_connections_max=self._config.proxy.gateway.global_downstream_max_connections,
         )
         app = web.Application()
         admission = RecordingAuthenticator(BootstrapAdmission(self._admission), self.refusals)
-        app.add_routes(Bootstrap(settings, self._find, admission, lambda: self._live.view).routes())
+        app.add_routes(Bootstrap(settings, lambda: self._live.view, admission).routes())
         app.add_routes(self._renewal.routes())
         app.middlewares.append(_audit_refusals(RefusalLog()))
         app.add_routes(Enroller(self._config, self._store, self._live, self.refusals).routes())
@@ -259,9 +240,6 @@ class Proxies:
             await self._health.stop()
         if self._server is not None:
             await self._server.stop(self._config.dp_server.graceful_shutdown_timeout)
-
-    def _find(self, kind: str, mesh: str, name: str) -> Resource | None:
-        return self._live.view.get(kind, mesh, name)
 
 
 def _audit_refusals(refusals: RefusalLog) -> Middleware:

@@ -104,7 +104,6 @@ class TokenAdmission:
         self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
         self._local_addresses = config.dp_server.local_addresses
         self._binding = authn.dp_proxy.token_binding
-        self._config = config
         self._clock = clock
         self._renews = renews
         self._pods = pods

@@ -8,7 +8,6 @@ both while no quorum confirms the view.
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -21,17 +20,15 @@ from cp.auth.token_claims import InvalidToken
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, Keys, of_dataplanes, token_in, unverified_claims
 from cp.proxies.lifecycle.presence import credential_replaced
-from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from mesh.proxies.capabilities import capabilities_of
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.insights import insight_key
 from mesh.proxies.types import KIND_OF_TYPE
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Txn
 from xds.config_source import NodeInfo
 
 
@@ -39,27 +36,21 @@ class TokenRenewal:
     """Renews the tokens of Dataplanes and zone proxies.
 
     The view need not be current: a token that is renewed just after its revocation is revoked, too.
-
-    Args:
-        clock: Returns Unix seconds.
     """
 
-    def __init__(
-        self, store: Store, live: LiveView, config: Config, clock: Callable[[], float] = time.time
-    ) -> None:
+    def __init__(self, store: Store, live: LiveView, config: Config) -> None:
         self._authn = authn = config.dp_server.authn
         self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
         self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
         self._store = store
         self._live = live
-        self._clock = clock
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post("/tokens/renewal", self.handle)]
 
     async def handle(self, request: web.Request) -> web.Response:
         """Respond to `POST /tokens/renewal` with the token to use next, or with a plain-text error."""
-        now_s = self._clock()
+        now_s = self._live.clock.now()
         try:
             attempt = partial(self._renewed, token_in(request.headers), now_s)
             renewal = await self._live.recheck_if_rejected(attempt, InvalidToken, NotRenewable)
@@ -155,10 +146,7 @@ async def update_credential(
                     or (changed := change(known)) == known
                 ):
                     return
-                outcome = await store.submit(_with_credential(insight, changed))
+                outcome = await store.submit(
+                    credential_replaced(insight, changed, "token renewed").transaction()
+                )
                 await live.wait_for(outcome.index, RECORD_S)
-
-
-def _with_credential(insight: Resource, credential: Credential) -> Txn:
-    write, unchanged = credential_replaced(insight, credential)
-    return Txn((write,), (unchanged,), ACTOR, request_id(), "token renewed")

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from cp.auth.token_watch import TokenWatch, WatchedToken
-from cp.auth.tokens import ZONE, Keys, of_dataplanes, token_in
+from cp.auth.tokens import Keys, of_proxies, token_in
 from cp.proxies.lifecycle.node_identity import key_of
 from xds.config_source import AdmittedHeaders, EndStream, NodeInfo, StreamRefused
 from xds.protocol.effects import Effect
@@ -64,5 +64,4 @@ class ProxyTokens:
 
 def _keys_of(node: NodeInfo) -> Keys:
     """The signing keys of an admitted proxy's token."""
-    kind, mesh, _ = key_of(node)
-    return of_dataplanes(mesh) if kind == "Dataplane" else ZONE
+    return of_proxies(key_of(node).mesh)

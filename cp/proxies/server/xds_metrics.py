@@ -73,10 +73,9 @@ class XdsMetrics(Collector):
             labels=["mesh", "dataplane", "type_url"],
         )
         for connection in self._connections:
-            node = connection.stream.node
-            if not connection.rejected or node is None:
+            if not connection.rejected:
                 continue
-            mesh, _, name = node.id.partition(".")
+            mesh, _, name = connection.stream.node_id.partition(".")
             for type_url, status in sorted(connection.stream.status.types.items()):
                 if status.rejections and len(family.samples) < REJECTING_SERIES_MAX:
                     family.add_metric([mesh, name, type_url], len(status.rejections))

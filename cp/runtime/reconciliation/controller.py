@@ -7,7 +7,6 @@ searches (CONTROLLER_PACKAGES in cp/process/worker.py, or `controllers` of an ex
 
     from cp.runtime.reconciliation.controller import Context, Controller, own_key
     from cp.runtime.reconciliation.reconciler import Result, Writes
-    from mesh.transactions import require_unchanged, put_of
     from mesh.resource import ResourceKey
     from mesh.view import View
 
@@ -16,7 +15,7 @@ searches (CONTROLLER_PACKAGES in cp/process/worker.py, or `controllers` of an ex
         if stored is None or "team" in stored.labels:
             return None
         labelled = replace(stored, labels={**stored.labels, "team": "unknown"})
-        return Writes((put_of(labelled),), (require_unchanged(view, key),), "every Mesh has a team")
+        return Writes.of(view, {key: labelled}, "every Mesh has a team")
 
     CONTROLLER = Controller(name="team-labels", watches={"Mesh": own_key}, reconcile=reconcile)
 

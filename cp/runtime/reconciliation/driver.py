@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Coroutine, Hashable
 
 from cp.limits import INDEX_WAIT_S
 from cp.runtime.background_tasks import BackgroundTasks, failure_of
-from cp.runtime.metrics import ControllerMetrics
 from cp.runtime.reconciliation.reconciler import Attempt, Reconciler, Result
 from cp.runtime.view.live import LiveView
 from mesh.tasks.concurrency import race
@@ -43,7 +42,7 @@ class ReconcilerDriver[K: Hashable]:
         self._unstarted: dict[K, Awaitable[Result]] = {}
         self._stepped = asyncio.Event()
         self._closed = False
-        self._metrics = live.metrics.controllers if live.metrics else ControllerMetrics(None)
+        self._metrics = live.metrics.controllers
         self._seconds = self._metrics.seconds.labels(reconciler.name)
         self._depth = self._metrics.queue_depth.labels(reconciler.name)
         self._active = self._metrics.active.labels(reconciler.name)

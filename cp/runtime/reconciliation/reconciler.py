@@ -23,19 +23,20 @@ in the queue.
 import logging
 import math
 from collections import Counter, OrderedDict
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.reconciliation.work_queue import WorkQueue
-from mesh.resource import ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.tasks.backoff import Backoff
 from mesh.tasks.token_bucket import TokenBucket
+from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, UnknownOutcome
-from raftstore.types import Outcome, Precondition, Txn, Write
+from raftstore.types import Delete, Key, Outcome, Precondition, Txn, Write
 
 log = logging.getLogger(__name__)
 
@@ -78,6 +79,27 @@ class Writes(NamedTuple):
     is_progress: bool = False
     on_applied: Callable[[], object] | None = None
     on_too_large: Callable[[str], object] | None = None
+
+    @classmethod
+    def of(
+        cls,
+        view: View,
+        changes: Mapping[ResourceKey, Resource | None],
+        cause: str,
+        *,
+        inputs: Iterable[ResourceKey] = (),
+        is_progress: bool = False,
+        on_applied: Callable[[], object] | None = None,
+    ) -> Writes:
+        """Return the writes of some changes, on the condition that each resource is still as in `view`.
+
+        Args:
+            changes: The new resources; None deletes one.
+            inputs: Further resources that must be unchanged.
+        """
+        writes = tuple(Delete(Key(*key)) if new is None else put_of(new) for key, new in changes.items())
+        preconditions = tuple(require_unchanged(view, key) for key in (*changes, *inputs))
+        return cls(writes, preconditions, cause, is_progress=is_progress, on_applied=on_applied)
 
     def transaction(self) -> Txn:
         """Return these writes as a transaction with a new request id."""

@@ -19,14 +19,10 @@ STALLED_CONTROLLERS = Query("stalled-controllers", NO_REQUEST, str)
 
 
 class Stalls:
-    """Detects the controllers that the leader is not running. Get it with `Services.get_or_create`.
+    """Detects the controllers that the leader is not running."""
 
-    Attributes:
-        environment: The environment of this worker's controllers, once it has one.
-    """
-
-    def __init__(self) -> None:
-        self.environment: Environment | None = None
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
 
     async def problems(self, workers: Workers | None, zone: str) -> list[Diagnostic]:
         """Return a diagnostic for each leader with stalled controllers.
@@ -34,8 +30,7 @@ class Stalls:
         Args:
             workers: The channel to the other workers; None if this is the only one.
         """
-        own = self.environment.config.raft.node_id if self.environment else ""
-        responses = {own: [self.stalled_controllers()]}
+        responses = {self._environment.config.raft.node_id: [self.stalled_controllers()]}
         if workers is not None:
             try:
                 responses = (await ask_all(workers, STALLED_CONTROLLERS, None)).by_replica
@@ -53,8 +48,8 @@ class Stalls:
 
         Those that fail at some key follow, with that key.
         """
-        environment = self.environment
-        if environment is None or not environment.leadership.is_leader:
+        environment = self._environment
+        if not environment.leadership.is_leader:
             return ""
         if asyncio.get_running_loop().time() < environment.leadership.leads_since + START_S:
             return ""

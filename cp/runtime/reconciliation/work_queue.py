@@ -13,7 +13,7 @@ Pure: the caller passes the time, in seconds of the controller's clock.
 
 import heapq
 import math
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable
 from dataclasses import dataclass
 
 from mesh.tasks.backoff import Backoff
@@ -41,15 +41,9 @@ class _Entry:
 
 
 class WorkQueue[Item: Hashable]:
-    """A deduplicating work queue with delayed items and exponential back-off for each item.
+    """A deduplicating work queue with delayed items and exponential back-off for each item."""
 
-    Args:
-        retry_s_min: The shortest pause after a failure.
-        retry_s_max: The longest pause after failures.
-    """
-
-    def __init__(self, retry_s_min: float = RETRY_S_MIN, retry_s_max: float = RETRY_S_MAX) -> None:
-        self._retry_s_min, self._retry_s_max = retry_s_min, retry_s_max
+    def __init__(self) -> None:
         self._entries: dict[Item, _Entry] = {}
         # (due_s, sequence number, item) of each waiting item, and of some that no longer wait
         self._waiting: list[tuple[float, int, Item]] = []
@@ -58,12 +52,6 @@ class WorkQueue[Item: Hashable]:
     def __len__(self) -> int:
         """Number of items that wait or are in progress."""
         return len(self._entries)
-
-    def __contains__(self, item: object) -> bool:
-        return item in self._entries
-
-    def __iter__(self) -> Iterator[Item]:
-        return iter(list(self._entries))
 
     def add(self, item: Item, due_s: float = AT_ONCE) -> None:
         """Make an item due at `due_s`, unless it is due earlier already."""
@@ -98,9 +86,9 @@ class WorkQueue[Item: Hashable]:
         entry = self._entries.get(item)
         if entry is None:
             return 0.0
-        entry.backoff = entry.backoff or Backoff(self._retry_s_min, self._retry_s_max)
+        entry.backoff = entry.backoff or Backoff(RETRY_S_MIN, RETRY_S_MAX)
         pause_s = entry.backoff.failed()
-        entry.not_before_s = now_s + self._retry_s_min
+        entry.not_before_s = now_s + RETRY_S_MIN
         was_added = entry.due_s is not None
         entry.in_progress = False
         self._wait(item, entry, entry.not_before_s if was_added else now_s + pause_s)

@@ -4,9 +4,12 @@ import asyncio
 import contextlib
 
 from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
+from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from mesh.features import version_record
-from mesh.records import CLUSTER_VERSION, STRICT_PROFILE
+from mesh.features import OLDEST, version_record
+from mesh.reader import Reader
+from mesh.records import CLUSTER_VERSION, LINK_STATUS, STRICT_PROFILE
+from mesh.records.links import LinkStatus
 from mesh.transactions import put_of, require_unchanged
 from mesh.view import View
 from raftstore import build
@@ -53,6 +56,27 @@ def upgrade_blockers(status: Status) -> list[str]:
         for member in status.members
         if member.version < target
     ]
+
+
+def zones_below(config: Config, reader: Reader, version: int) -> list[LinkStatus]:
+    """Return the links of Global's raftmesh zones that have not reported this cluster version, or a newer one."""
+    links = LINK_STATUS.values(reader) if config.mode == "global" else ()
+    return [link for link in links if link.protocol == "events" and zone_version(link) < version]
+
+
+def zone_version(link: LinkStatus) -> int:
+    """Return the cluster version of a raftmesh zone; the oldest one if the zone has not reported it."""
+    return link.peer_cluster_version or OLDEST
+
+
+def unfinished_zone(link: LinkStatus) -> str:
+    """Describe a zone that `zones_below` has returned, with the remedy."""
+    state = f"at cluster version {zone_version(link)} (raftmesh {link.peer_version:.20})"
+    remedy = "upgrade it, and run `raftmesh cluster finish-upgrade` there"
+    if link.connected:
+        return f"zone {link.zone} is {state}: {remedy}"
+    removal = f"if it is gone for good, run `raftmesh zone remove {link.zone}`"
+    return f"zone {link.zone} is not connected, and was last {state}: connect it, {remedy}, or, {removal}"
 
 
 async def start_at_newest(store: Store, live: LiveView, actor: str, *, is_strict: bool) -> None:

@@ -80,7 +80,7 @@ class LiveView:
 
     def __init__(self, store: Store, metrics: Metrics | None = None) -> None:
         self._store = store
-        self.metrics = metrics
+        self.metrics = metrics or Metrics()
         self._subscribers: dict[Subscriber, Changes] = {}  # with the changes that each failed to process
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._waits = 0
@@ -265,8 +265,7 @@ class LiveView:
                 log.warning(
                     "the store's event feed was interrupted at index %d: %s; resuming", self.index, error
                 )
-            if self.metrics:
-                self.metrics.feed_reconnects.inc()
+            self.metrics.feed_reconnects.inc()
             if self.index > before:
                 backoff.succeeded()
             await asyncio.sleep(backoff.failed())

@@ -22,6 +22,7 @@ from mesh.documents.codec import decode_value, encode_value
 from mesh.errors import BadRequest
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from mesh.wording import some_of
 from raftstore.errors import StoreError, Unavailable
 from raftstore.port import Store
 from raftstore.state.checksum import sum_of
@@ -128,7 +129,7 @@ class ViewCheck:
                 "the view differs from the store at index %d, which is a bug in raftmesh; repairing it from a "
                 "snapshot: %s",
                 report.index,
-                _names(report.differences),
+                some_of(["/".join(filter(None, key)) for key in report.differences], NAMES_LOGGED_MAX),
             )
             await self._repair(len(report.differences), report.differences)
         return report
@@ -239,9 +240,3 @@ def _record(resource: Resource) -> Record:
     """Return the record that this release would write for a resource."""
     value = encode_value(resource)
     return Record(Key(*resource.key), value, resource.version, resource.created_ms, resource.modified_ms)
-
-
-def _names(keys: tuple[ResourceKey, ...]) -> str:
-    names = ", ".join("/".join(filter(None, key)) for key in keys[:NAMES_LOGGED_MAX])
-    more = len(keys) - NAMES_LOGGED_MAX
-    return f"{names} and {more} more" if more > 0 else names

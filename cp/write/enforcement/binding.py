@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from cp.auth.roles import Edit
 from cp.http_errors import Problem, not_valid
-from cp.write.checks import PROCESS
+from cp.write.checks import ALL_GLOBAL_SECRETS, PROCESS
 from cp.write.needed_secrets import Needed
 from cp.write.plan import Plan, RequestedUpdate, WriteContext
 from mesh.analysis.analyzers.matching import population_of
@@ -33,10 +33,8 @@ from mesh.policy.values import Item, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.reader import Reader
 from mesh.redaction import secret_references
-from mesh.resource import BINDING, ENV, K8S_NAMESPACE, ZONE, Resource, ResourceKey, is_binding
+from mesh.resource import BINDING, ENV, K8S_NAMESPACE, ZONE, Resource, ResourceKey, differs, is_binding
 
-# Administrators are those who may use all GlobalSecrets.
-_OF_ADMINISTRATORS = ResourceKey("GlobalSecret", "", "")
 _SUPPORTING_KINDS = ("Mesh", "MeshIdentity", "MeshTrust", "MeshExternalService", "Secret")
 # The control plane sets these labels of a proxy.
 _ASSIGNED_LABELS = (K8S_NAMESPACE, ZONE, ENV)
@@ -64,7 +62,7 @@ def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
         # This label alone decides, because a zone may interpret the other labels differently than Global.
         if resource.kind in BINDABLE_KINDS and resource.labels.get(BINDING) == "true":
             reason = f"only an administrator may write or delete {describe(item_of(resource).meta)}"
-            yield Needed(_OF_ADMINISTRATORS, reason)
+            yield Needed(ALL_GLOBAL_SECRETS, reason)
     key = versions[0].key
     if key.kind in _SUPPORTING_KINDS:
         for policy in _enforced(context, key.mesh or key.name):
@@ -72,17 +70,13 @@ def needed_rights(context: WriteContext, edit: Edit) -> Iterator[Needed]:
                 reason = (
                     f"this change of a {key.kind} could weaken {describe(policy.meta)}; ask an administrator"
                 )
-                yield Needed(_OF_ADMINISTRATORS, reason)
+                yield Needed(ALL_GLOBAL_SECRETS, reason)
 
 
 def _relies_on(reader: Reader, policy: Item, key: ResourceKey, edit: Edit) -> bool:
     """Return whether editing a supporting resource, such as a Secret or the Mesh, could weaken a binding policy."""
     before, after = edit
-    if (
-        before is not None
-        and after is not None
-        and (before.spec, before.labels) == (after.spec, after.labels)
-    ):
+    if not differs(before, after):
         return False
     if key.kind == "Secret":
         stored = reader.get(*policy.meta.key)
@@ -138,9 +132,8 @@ def check_policies(plan: Plan) -> None:
         policy = result.resource
         if policy is None or policy.kind not in BINDABLE_KINDS:
             continue
-        stored = plan.base.get(*policy.key)
         # Unchanged policies pass, so that a directory can still be applied after one of its policies was overruled.
-        is_unchanged = stored is not None and (stored.spec, stored.labels) == (policy.spec, policy.labels)
+        is_unchanged = not differs(plan.base.get(*policy.key), policy)
         binding = _enforced(plan, policy.mesh)
         if is_unchanged or not binding:
             continue

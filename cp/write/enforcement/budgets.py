@@ -20,7 +20,7 @@ from cp.auth.roles import Edit
 from cp.http_errors import Problem
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.security_profile import is_strict
-from cp.write.checks import Allowed
+from cp.write.checks import ALL_GLOBAL_SECRETS, Allowed, is_allowed
 from cp.write.enforcement.namespaces import is_of_tenant, namespace_owner
 from cp.write.plan import Plan, RequestedUpdate
 from mesh.confinement.conditions import Context
@@ -37,7 +37,7 @@ from mesh.policy.producers import in_own_namespace
 from mesh.records import CHARGED_POLICIES
 from mesh.records.values import ChargedPolicies
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey, reaches_other_namespaces
+from mesh.resource import Resource, ResourceKey, differs, reaches_other_namespaces
 from mesh.resource_cache import cache_last_version
 from mesh.view import View
 
@@ -47,7 +47,6 @@ type Usage = dict[tuple[ResourceKey, str], int]
 _CACHED_POLICIES = 2_000
 _BALANCING = "MeshLoadBalancingStrategy"
 _EXTERNAL = "MeshExternalService"
-_GLOBAL_SECRETS = ResourceKey("GlobalSecret", "", "")
 
 
 def charge(plan: Plan, update: RequestedUpdate, allowed: Allowed) -> None:
@@ -62,7 +61,7 @@ def charge(plan: Plan, update: RequestedUpdate, allowed: Allowed) -> None:
             _refuse(namespace_refusal(plan.view, resource, plan.config))
     elif _is_producer(resource, allowed):
         _charge_services(plan, resource)
-    elif resource.kind in (_BALANCING, _EXTERNAL) and not _is_allowed(allowed, _GLOBAL_SECRETS):
+    elif resource.kind in (_BALANCING, _EXTERNAL) and not is_allowed(allowed, ALL_GLOBAL_SECRETS):
         owner = f'the mesh "{resource.mesh}"'
         _refuse(_refusal(plan.view, resource, partial(_egress_usage, resource.mesh), owner, plan.config))
         _record(plan, _record_suffix(resource.mesh, ""), ())
@@ -76,7 +75,7 @@ def needs_namespace_budget(resource: Resource, stored: Resource | None, config: 
     if MESH_SERVICE.owns(resource):
         may_grow = stored is None or len(resource.spec.ports) > len(stored.spec.ports)
     elif KINDS[resource.kind].is_policy and reaches_other_namespaces(resource.labels):
-        may_grow = stored is None or (stored.spec, stored.labels) != (resource.spec, resource.labels)
+        may_grow = differs(stored, resource)
     else:
         return False
     is_trusted = Owner.TRUSTED_NAMESPACE in namespace_owner(resource.namespace, config)
@@ -159,15 +158,7 @@ def _is_producer(resource: Resource, allowed: Allowed) -> bool:
         return False
     all_calls = msgspec.structs.replace(resource.spec.to[0], target_ref=TargetRef(kind="Mesh"))
     widened = replace(resource, spec=msgspec.structs.replace(resource.spec, to=(all_calls,)))
-    return not _is_allowed(allowed, resource.key, Edit(None, widened))
-
-
-def _is_allowed(allowed: Allowed, key: ResourceKey, edit: Edit | None = None) -> bool:
-    try:
-        allowed(KINDS[key.kind], key, edit)
-    except Problem:
-        return False
-    return True
+    return not is_allowed(allowed, resource.key, Edit(None, widened))
 
 
 def _charge_services(plan: Plan, policy: Resource) -> None:

@@ -28,7 +28,7 @@ from mesh.proxies.callers import services_behind_role
 from mesh.proxies.coverage import has_mtls
 from mesh.reader import Reader
 from mesh.records import CLUSTER_VERSION
-from mesh.resource import ALLOW_UNENFORCED, EFFECT, SERVICE_TAG, Resource, ResourceKey, is_binding
+from mesh.resource import ALLOW_UNENFORCED, EFFECT, SERVICE_TAG, Resource, ResourceKey, differs, is_binding
 from mesh.wording import some_of
 
 _POLICIES = (PERMISSION, TLS, OPA, "MeshJWT")
@@ -54,7 +54,7 @@ def check_enforceable(plan: Plan) -> None:
     examined: set[str] = set()
     for position, result in enumerate(plan.results):
         key, written, stored = result.key, result.resource, plan.base.get(*result.key)
-        if written and stored and (stored.spec, stored.labels) == (written.spec, written.labels):
+        if written and not differs(stored, written):
             continue
         errors: list[str] = []
         if written is not None and key.kind == "Dataplane":

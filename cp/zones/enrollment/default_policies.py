@@ -17,9 +17,7 @@ from mesh.policy.initial import is_default_policy
 from mesh.policy.metadata import Meta
 from mesh.records import GLOBAL_LINK
 from mesh.resource import ResourceKey
-from mesh.transactions import require_unchanged
 from mesh.view import View
-from raftstore.types import Delete, Key
 
 
 def reconcile(state: object, key: ResourceKey, view: View, now: float) -> Writes | None:
@@ -35,11 +33,7 @@ def reconcile(state: object, key: ResourceKey, view: View, now: float) -> Writes
     # A policy that was written after the join is meant to override Global.
     if own.modified_ms > stored_link.created_ms:
         return None
-    return Writes(
-        (Delete(Key(*own.key)),),
-        (require_unchanged(view, own.key), require_unchanged(view, key)),
-        "Global has the same default policy",
-    )
+    return Writes.of(view, {own.key: None}, "Global has the same default policy", inputs=[key])
 
 
 def _default_of_global(state: object, key: ResourceKey, view: View) -> Iterable[ResourceKey]:

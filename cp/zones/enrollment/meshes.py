@@ -20,6 +20,7 @@ import msgspec
 
 from cp.zones.enrollment.messages import Offer
 from kds.link_status import permissions_of
+from kds.rules.held_changes import name_of
 from mesh.admission.defaults import ALL_POLICIES, default_mesh
 from mesh.documents.codec import DEFAULT_MESH, decode, to_document
 from mesh.documents.federation import KINDS_TO_RENAME
@@ -141,8 +142,7 @@ def review_offer(reader: Reader, zone: str, offer: Offer) -> Review:
 
 def describe(resource: Resource) -> str:
     """Return "KIND MESH/NAME", or "KIND NAME" for a resource outside of meshes."""
-    prefix = f"{resource.mesh}/" if resource.mesh else ""
-    return f"{resource.kind} {prefix}{resource.name}"
+    return f"{resource.kind} {name_of(resource.key)}"
 
 
 def _as_copy(resource: Resource) -> Resource:

@@ -44,7 +44,6 @@ from mesh.registry import Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
-from raftstore.port import Store
 from raftstore.types import Txn
 from xds.server.addresses import plain_address
 
@@ -52,9 +51,8 @@ from xds.server.addresses import plain_address
 class ZoneEnroller:
     """Handles the enrollment requests of one worker, one after the other."""
 
-    def __init__(self, config: Config, store: Store, live: LiveView, resources: ResourceWriter) -> None:
+    def __init__(self, config: Config, live: LiveView, resources: ResourceWriter) -> None:
         self._config = config
-        self._store = store
         self._live = live
         self._resources = resources
         self._refusals = RefusalLog()

@@ -17,7 +17,6 @@ from cp.zones.inspection import ProxyRequest, send_to_zone
 from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import QUERY_PREFIX
 from kds.link_status import holder_of
-from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.view import View
 from raftstore.port import Store
 
@@ -97,8 +96,7 @@ class ZoneQueries:
     def _refusal(self, zone: str, topic: str) -> str:
         """Return why a zone is skipped (it is offline, runs Kuma or timed out recently); "" if it can be queried."""
         view, now = self._view(), asyncio.get_running_loop().time()
-        insight = ZONE_INSIGHT.get(view, "", zone)
-        if insight is None or holder(insight.spec) is None:
+        if holder(view, zone) is None:
             return OFFLINE
         if runs_kuma(view, zone):
             return RUNS_KUMA

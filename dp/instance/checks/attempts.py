@@ -11,13 +11,12 @@ import ssl
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
-from functools import cache
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from dp.grpc_health import is_serving
-from dp.http.client import pass_address
+from dp.http.client import pass_address, unverified_context
 from dp.instance.applications import Application, is_local
 from mesh.formats.settings import PREFIXES
 from mesh.kinds.proxies.application_checks import Check, CheckUrl, parse_url
@@ -84,7 +83,9 @@ class Attempts:
         connected = self._connect(url.port)
         if connected is None:
             return Outcome(False, "its address is not one of this host")
-        with _any_certificate().wrap_socket(connected) if url.scheme == "https" else connected as connection:
+        # The call stays on this host, whose certificate has other names.
+        connection = unverified_context().wrap_socket(connected) if url.scheme == "https" else connected
+        with connection:
             if url.scheme == "tcp":
                 return Outcome(True, "connected")
             if url.scheme == "grpc":
@@ -178,11 +179,3 @@ def _target(host: str) -> _Target:
     source = pass_address(host)
     # Only a redirected host has the source address for IPv6.
     return _Target(host, source if not ip_address(host).is_loopback and _is_own(source) else "")
-
-
-@cache
-def _any_certificate() -> ssl.SSLContext:
-    """Return a TLS context that verifies nothing. The call stays on this host, whose certificate has other names."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context

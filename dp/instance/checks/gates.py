@@ -12,6 +12,7 @@ from typing import Final
 from dp.envoy.runtime_flags import RUNTIME_LINK
 from dp.envoy.sockets import reset_marked
 from dp.http.messages import NO_RESPONSE, Request, ServerResponse
+from dp.workdir import replace_link
 from mesh.instance_status import (
     CLOSE_QUERY,
     GATE_HOLD_S,
@@ -66,16 +67,13 @@ class Gates:
             self._write_flags()
 
     def _write_flags(self) -> None:
-        flags, link = self._directory / _FLAGS, self._directory / RUNTIME_LINK
+        flags = self._directory / _FLAGS
         flags.mkdir(exist_ok=True)
         for name, passes in self._passing.items():
             if passes is not None:
                 (flags / gate_flag(name)).write_text("false" if passes else "true")
         # Envoy reads the directory when the link to it is replaced.
-        new = link.with_suffix(".new")
-        new.unlink(missing_ok=True)
-        new.symlink_to(_FLAGS)
-        new.replace(link)
+        replace_link(self._directory / RUNTIME_LINK, _FLAGS)
 
     def respond(self, asked: Request) -> ServerResponse:
         """Respond with 200 or 503 as soon as the client does not know that yet, or else after GATE_HOLD_S."""

@@ -20,6 +20,7 @@ from dp.instance.checks.history import History
 from mesh.formats.durations import parse_s
 from mesh.instance_status import CheckResult
 from mesh.kinds.proxies.application_checks import Check
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -100,9 +101,7 @@ class Checks:
 
     async def wait_for_results(self) -> None:
         """Return when each check has a result, or after FIRST_RESULTS_S."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_RESULTS_S):
-                await self._are_known.wait()
+        await race(self._are_known.wait(), timeout_s=FIRST_RESULTS_S)
 
     def close(self) -> None:
         for running in self._running:

@@ -10,6 +10,7 @@ HealthCheck         repeated, at the interval that Global requests
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import grpc
@@ -25,17 +26,13 @@ from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import reason_of
 from kds.kuma.zone.ordered_reading import OrderedReading
 from kds.kuma.zone.proxy_responses import Inspect, serve_requests
-from kds.port import CallRefused, LiveViews
+from kds.port import CallRefused, LiveViews, Read, Write, read_after
 from mesh.tasks.concurrency import run_all
 
 # Kuma's default, which applies unless Global requests another interval.
 HEALTH_INTERVAL_S = 300.0
 HEALTH_INTERVAL_S_MIN = 1.0
 HEALTH_TIMEOUT_S = 30.0
-INSPECTIONS = (messages.CONFIGS, messages.STATS, messages.CLUSTERS)
-
-type Read = Callable[[], Awaitable[bytes | None]]
-type Write = Callable[[bytes], Awaitable[None]]
 
 
 class CallEnded(Exception):
@@ -106,13 +103,10 @@ async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[
             await asyncio.sleep(pause_s)
             pause_s = await calls.report_health()
 
-    def answering(method: str) -> Awaitable[None]:
-        async def serve(read: Read, write: Write) -> None:
-            await serve_requests(method, inspect, read, write)
-
-        return calls.stream(method, serve)
-
-    await run_all(exchange(), *(_optional(answering(method)) for method in INSPECTIONS), report_health())
+    inspections = (
+        calls.stream(method, partial(serve_requests, method, inspect)) for method in messages.INSPECTIONS
+    )
+    await run_all(exchange(), *map(_optional, inspections), report_health())
 
 
 @dataclass(slots=True, kw_only=True)
@@ -122,7 +116,6 @@ class KumaExchange:
     Attributes:
         introduced: Is called with Global's first request.
         identified: Is called with Global's cluster ID (see OrderedReading). Nothing is stored until it returns.
-        on_progress: Is called after each message.
     """
 
     live: LiveViews
@@ -131,7 +124,6 @@ class KumaExchange:
     copies: CopyWriter
     introduced: Callable[[bytes], None]
     identified: Callable[[str], Awaitable[None]]
-    on_progress: Callable[[], None]
 
     async def run(self, calls: ZoneCalls) -> None:
         """Exchange resources until a call ends. Raises CallEnded."""
@@ -142,18 +134,13 @@ class KumaExchange:
 
     async def _receive(self, read: Read, write: Write) -> None:
         ordered = OrderedReading(read, self.identified)
-        await subscribe(self.receiving, self.copies, self.live, ordered.read, write, self.on_progress)
+        await subscribe(self.receiving, self.copies, self.live, ordered.read, write)
 
     async def _send(self, read: Read, write: Write) -> None:
         if (first := await read()) is None:
             return
         self.introduced(first)
-        unread = [first]
-
-        async def read_on() -> bytes | None:
-            return unread.pop() if unread else await read()
-
-        await serve_call(self.sending, self.live, read_on, write, self.on_progress)
+        await serve_call(self.sending, self.live, read_after([first], read), write)
 
 
 async def _optional(call: Awaitable[None]) -> None:

@@ -19,9 +19,7 @@ class ZoneIdentity:
     """The name, credentials and state with which a zone identifies itself to Global.
 
     Attributes:
-        instance: The unique name of this process.
         version: The Kuma version whose protocol the zone speaks.
-        config: The zone's settings as JSON, without secrets.
         token: The zone token, or "" if Global requires none.
         cluster: The ID of the zone's cluster.
         key: A cluster secret, by which a raftmesh Global recognizes a new leader as part of the same zone.
@@ -32,9 +30,7 @@ class ZoneIdentity:
     """
 
     name: str
-    instance: str = ""
     version: str = ""
-    config: str = ""
     token: str = field(default="", repr=False)
     cluster: str = ""
     key: str = field(default="", repr=False)

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 
 from kds.kuma.encoding import UndecodableResource, decode
 from kds.kuma.messages import DeltaResponse, parse
+from kds.port import Read
 from mesh.records import CLUSTER_ID
 
 FIRST = ("Config", "Mesh")
@@ -24,9 +25,7 @@ class OrderedReading:
             none.
     """
 
-    def __init__(
-        self, read: Callable[[], Awaitable[bytes | None]], identified: Callable[[str], Awaitable[None]]
-    ) -> None:
+    def __init__(self, read: Read, identified: Callable[[str], Awaitable[None]]) -> None:
         self._read = read
         self._identified = identified
         self._early: list[bytes] = []

@@ -10,9 +10,9 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from kds.kuma.messages import MESSAGE_BYTES_MAX, parse, serialize
+from kds.kuma.messages import MESSAGE_BYTES_MAX, parse_from_peer, serialize
 from kds.kuma.proxy_requests import ASPECTS, BY_METHOD, QUERY_PREFIX, CannotInspect
-from kds.port import CallRefused
+from kds.port import Read, Write
 from mesh.resource import ResourceKey
 
 log = logging.getLogger(__name__)
@@ -32,8 +32,8 @@ proxy_requests.ASPECTS), and the query. Raises CannotInspect."""
 async def serve_requests(
     method: str,
     inspect: Inspect,
-    read: Callable[[], Awaitable[bytes | None]],
-    write: Callable[[bytes], Awaitable[None]],
+    read: Read,
+    write: Write,
 ) -> None:
     """Answer Global's proxy inspection requests concurrently, until the stream closes.
 
@@ -64,10 +64,7 @@ async def serve_requests(
 
     try:
         while (data := await read()) is not None:
-            try:
-                request = parse(BY_METHOD[method].request, data)
-            except ValueError as error:
-                raise CallRefused("INVALID_ARGUMENT", str(error)) from None
+            request = parse_from_peer(BY_METHOD[method].request, data)
             await free.acquire()
             started = asyncio.ensure_future(respond(request))
             responses.add(started)

@@ -7,9 +7,9 @@ from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer, verbatim
 from mesh.kinds.mesh import MESH as MESH_KIND
 from mesh.kinds.proxies.dataplane import DATAPLANE
-from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.naming import kri_of
-from mesh.reader import Reader
+from mesh.proxies.coverage import has_issuing_identity
+from mesh.reader import Reader, indexed
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import MESH, SERVICE_TAG, ZONE, Resource
 
@@ -56,7 +56,7 @@ def check_shared_identities(mesh: Resource, context: AnalysisContext) -> Iterato
     has_other_zones = context.control_plane.federated or context.is_global
     if not has_other_zones or mesh.spec.mesh_services_mode != "Disabled":
         return
-    if any(identity.spec.provider is not None for identity in MESH_IDENTITY.list(context.view, mesh.name)):
+    if has_issuing_identity(context.view, mesh.name):
         warning = (
             "with a MeshIdentity, calls to other zones fail while meshServices.mode of the Mesh is Disabled: zones "
             "learn SPIFFE IDs from MeshServices; set it to Everywhere"
@@ -94,9 +94,8 @@ def check_assigned_zone(service: Resource, context: AnalysisContext) -> Iterator
 
 def _has_namesake(resource: Resource, reader: Reader) -> bool:
     """Return whether another stored resource has the same Kuma resource identifier (KRI), by which xDS names it."""
-    keys = reader.lookup("by_display_name", resource.kind, resource.mesh, resource.display_name)
-    others = (reader.get(*key) for key in keys if key != resource.key)
-    return any(other is not None and kri_of(other) == kri_of(resource) for other in others)
+    namesakes = indexed(reader, "by_display_name", resource.kind, resource.mesh, resource.display_name)
+    return any(other.key != resource.key and kri_of(other) == kri_of(resource) for other in namesakes)
 
 
 def _subsets(resource: Resource) -> Iterator[str]:

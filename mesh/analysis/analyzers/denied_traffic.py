@@ -9,12 +9,11 @@ from collections.abc import Iterator
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.registry import Needs, analyzer, verbatim
-from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.policy.binding import PERMISSION
+from mesh.proxies.coverage import has_issuing_identity, has_mtls
 from mesh.proxies.initial_identity import initial_identity
 from mesh.reader import Reader
 from mesh.resource import Resource
-
-PERMISSION = "MeshTrafficPermission"
 
 
 @analyzer(
@@ -65,4 +64,4 @@ def allow_all(mesh: str) -> str:
 
 def denies_everything(mesh: str, view: Reader) -> bool:
     """Return whether a mesh has mTLS but no MeshTrafficPermission."""
-    return (has_mesh_ca(view, mesh) or has_issuing_identity(view, mesh)) and not view.list(PERMISSION, mesh)
+    return has_mtls(view, mesh) and not view.list(PERMISSION, mesh)

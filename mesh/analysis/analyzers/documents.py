@@ -81,7 +81,11 @@ def check_patterns(policy: Resource, context: AnalysisContext) -> Iterator[Diagn
 )
 def check_rate_limit_service(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Remind the author that the rate limit service has its own copy of the rates."""
-    for warning in meshglobalratelimit.service_advice(policy, context.view):
+    if meshglobalratelimit.uses_service(context.view, policy.mesh):
+        warning = (
+            "the rate limit service only enforces the rates in its configuration; "
+            f"update it with `raftmesh install rate-limits --mesh {policy.mesh}`"
+        )
         yield about(
             policy,
             "rate-limits-outdated",

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from mesh.analysis.analyzers.permissions import PERMISSION
 from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, diagnostic
 from mesh.analysis.grants import admitting, lists_caller
@@ -18,6 +17,7 @@ from mesh.analysis.registry import Needs, analyzer
 from mesh.analysis.status.population import Group, Population, backend_refs, backends_of, shape_of
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.naming import service_id
+from mesh.policy.binding import PERMISSION
 from mesh.policy.elements import Callee
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.matching.targetref import matched

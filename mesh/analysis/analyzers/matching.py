@@ -329,7 +329,8 @@ def _precedence_remedy(own: Element, winner: Element) -> str:
     """Return advice for the author of the overridden entry `own`, naming the criterion by which `winner` wins."""
     general = CODES["policy-overridden"].remedy
     if _is_default(winner) and winner.is_broad and not _is_default(own):
-        return "it begins to count when you run `raftmesh cluster finish-upgrade`"
+        # Each zone ranks policies by its own cluster version, whatever Global's is.
+        return "it counts in each zone or standalone cluster once `raftmesh cluster finish-upgrade` has run there"
     match winner.listed_rank[0].wins_by(own.listed_rank[0]):
         case "origin":
             return f"a zone's policy takes precedence over Global's, whatever their names: {general}"

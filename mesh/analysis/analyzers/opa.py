@@ -21,6 +21,7 @@ from mesh.policy.merging.single import single_rule
 from mesh.proxies.insights import recorded_capabilities
 from mesh.reader import Reader
 from mesh.resource import ALLOW_UNENFORCED, Resource, ResourceKey, is_binding, is_proxyless
+from mesh.wording import some_of
 
 NAMED_MAX = 3
 _UNCHECKED = "does not check traffic that is not HTTP to an inbound or a builtin gateway"
@@ -41,7 +42,7 @@ def check_selected_opa_agents(policy: Resource[MeshOPA], context: AnalysisContex
     """Name the proxies that a written MeshOPA selects, and that have no OPA."""
     without_agent, _ = context.shared(_shared_gaps, policy.key)
     for outcome in sorted(set(without_agent.values())):
-        names = _some([key.name for key in without_agent if without_agent[key] == outcome])
+        names = some_of([key.name for key in without_agent if without_agent[key] == outcome], NAMED_MAX)
         yield about(
             policy, "opa-absent", f"selects proxies without OPA, which {outcome} all requests: {names}"
         )
@@ -51,7 +52,7 @@ def check_selected_opa_agents(policy: Resource[MeshOPA], context: AnalysisContex
 def check_opa_ports(policy: Resource[MeshOPA], context: AnalysisContext) -> Iterator[Diagnostic]:
     """Report the ports that a MeshOPA leaves open, because they do not serve HTTP."""
     if ports := _unintended_gaps(policy, context):
-        yield about(policy, "opa-without-http", f"{_UNCHECKED}: {_some(ports)}")
+        yield about(policy, "opa-without-http", f"{_UNCHECKED}: {some_of(ports, NAMED_MAX)}")
 
 
 @analyzer("opa-without-http", inputs=[KIND.name], needs=Needs.VIEW, category=Category.ADVICE)
@@ -59,7 +60,7 @@ def check_accepted_opa_ports(policy: Resource[MeshOPA], context: AnalysisContext
     """Name the ports without HTTP that the author of a MeshOPA has chosen to close, or to leave open."""
     _, unchecked = context.shared(_shared_gaps, policy.key)
     if unchecked and not _unintended_gaps(policy, context):
-        message = f"{_without_http(policy)}: {_some(unchecked)}"
+        message = f"{_without_http(policy)}: {some_of(unchecked, NAMED_MAX)}"
         yield replace(about(policy, "opa-without-http", message), severity="info")
 
 
@@ -94,7 +95,7 @@ def open_ports(reader: Reader, policy: Resource[MeshOPA]) -> str:
     The text is meant to follow the policy's name: "does not check traffic that is not HTTP ...: db-1:5432".
     """
     ports = [] if is_binding(policy.labels) else _with_port(_gaps(reader, policy)[1])
-    return f"{_UNCHECKED}: {_some(ports)}" if ports else ""
+    return f"{_UNCHECKED}: {some_of(ports, NAMED_MAX)}" if ports else ""
 
 
 def _with_port(unchecked: list[str]) -> list[str]:
@@ -149,8 +150,3 @@ def _outcome(reader: Reader, proxy: Proxy) -> str:
     rule = single_rule(KIND.name, match_proxy(reader, proxy, KIND.name).policies)
     auth = (rule.config.get("authConfig") if rule is not None else None) or {}
     return "allow" if auth.get("onAgentFailure") == "Allow" else "deny"
-
-
-def _some(names: list[str]) -> str:
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -8,14 +8,13 @@ from mesh.analysis.idle_denials import gaps, restricts
 from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.kinds.policy_structs import REQUESTS
 from mesh.naming import domain_prefix
+from mesh.policy.binding import PERMISSION
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import consider
-from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.coverage import has_issuing_identity, has_mtls
 from mesh.proxies.insights import recorded_capabilities
 from mesh.resource import Resource, is_proxyless
 from mesh.wording import some_of
-
-PERMISSION = "MeshTrafficPermission"
 
 
 @analyzer(
@@ -35,19 +34,13 @@ def check_enforcement(policy: Resource, context: AnalysisContext) -> Iterator[Di
     """Report a permission or TLS mode that the mesh's certificates or proxies cannot enforce as it is written."""
     if policy.labels.get("kuma.io/effect") == "shadow":
         return
-    _, has_identities = context.shared(_issuers, policy.mesh)
-    if has_identities and policy.kind == PERMISSION:
+    if policy.kind == PERMISSION and has_issuing_identity(context.view, policy.mesh):
         yield from _with_identities(policy)
     first_messages: dict[str, str] = {}
     for code, message in gaps(policy, context) if restricts(policy) else ():
         first_messages.setdefault(code, message)
     for code, message in first_messages.items():
         yield about(policy, code, message)
-
-
-def _issuers(context: AnalysisContext, mesh: str) -> tuple[bool, bool]:
-    """Return whether Mesh.mtls issues certificates, and whether a MeshIdentity does."""
-    return has_mesh_ca(context.view, mesh), has_issuing_identity(context.view, mesh)
 
 
 def _with_identities(policy: Resource) -> Iterator[Diagnostic]:
@@ -72,7 +65,7 @@ def _with_identities(policy: Resource) -> Iterator[Diagnostic]:
 @analyzer("late-authorization", inputs=[PERMISSION], needs=Needs.PROXIES, category=Category.NOTICE)
 def check_tcp_authorization(policy: Resource, context: AnalysisContext) -> Iterator[Diagnostic]:
     """Name the selected proxies that connect to a TCP application before they decide on a permission."""
-    if not any(context.shared(_issuers, policy.mesh)):
+    if not has_mtls(context.view, policy.mesh):
         return
     view = context.view
     item = item_of(policy)

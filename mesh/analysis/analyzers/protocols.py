@@ -16,7 +16,6 @@ from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.indexes import target_term
 from mesh.kinds.policy_structs import BYTES, REQUESTS
-from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway, is_cross_mesh
 from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.policy.matching.destination import resolve
@@ -156,10 +155,6 @@ def _known(protocol: str | None) -> str:
     return protocol if protocol is not None and protocol in REQUESTS | BYTES else "tcp"
 
 
-def _of_inbound(inbound: Inbound) -> str:
-    return _known(inbound.app_protocol)
-
-
 def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
     """Return the protocols of the service ports that `target`, the targetRef of a policy's `to` entry, selects.
 
@@ -184,7 +179,9 @@ def of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
         for dataplane in _dataplanes(reader, reader.lookup("dataplane_by_service", policy.meta.mesh, name)):
             inbounds = dataplane.spec.networking.inbound or ()
             protocols |= {
-                _of_inbound(inbound) for inbound in inbounds if (inbound.tags or {}).get(SERVICE_TAG) == name
+                _known(inbound.app_protocol)
+                for inbound in inbounds
+                if (inbound.tags or {}).get(SERVICE_TAG) == name
             }
         if any(
             _serves_other_meshes(gateway, name)
@@ -235,7 +232,7 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
             listeners |= _protocols_at(gateway, {listener.port for listener in selection.endpoints})
             continue
         has_others = True
-        by_port = {inbound.port: _of_inbound(inbound) for inbound in networking.inbound or ()}
+        by_port = {inbound.port: _known(inbound.app_protocol) for inbound in networking.inbound or ()}
         for endpoint in selection.endpoints:  # the listener of a zone proxy carries all protocols
             inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else REQUESTS | BYTES
     return inbounds, set() if has_others else listeners

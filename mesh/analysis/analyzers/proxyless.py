@@ -1,6 +1,6 @@
 """Analyzers of the policies and mesh settings that proxyless gRPC workloads cannot follow."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -16,9 +16,10 @@ from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.proxyless import mesh_refusal, unfollowed
 from mesh.proxies.coverage import has_mesh_ca, intended_identity
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.registry import POLICY_KINDS
 from mesh.resource import PROXYLESS, Resource, is_proxyless
+from mesh.wording import some_of
 
 NAMES_SHOWN = 3
 
@@ -34,7 +35,7 @@ def check_proxyless_policies(policy: Resource, context: AnalysisContext) -> Iter
 
 def _unsupported_settings(reader: Reader, policy: Resource) -> Iterator[tuple[str, str]]:
     """Yield a diagnostic code and message if a policy selects proxyless workloads that do not support its settings."""
-    if not (workloads := _workloads(reader, policy.mesh)):
+    if not (workloads := indexed(reader, "by_label", "Dataplane", policy.mesh, PROXYLESS, "true")):
         return
     item = item_of(policy)
     settings = unfollowed(item)
@@ -48,8 +49,8 @@ def _unsupported_settings(reader: Reader, policy: Resource) -> Iterator[tuple[st
     ]
     if not names:
         return
-    who = f"the proxyless workload{'s' * (len(names) > 1)} {_listed(names)}"
-    where = "" if settings == ("spec",) else f" in {_listed(settings)}"
+    who = f"the proxyless workload{'s' * (len(names) > 1)} {some_of(names, NAMES_SHOWN)}"
+    where = "" if settings == ("spec",) else f" in {some_of(settings, NAMES_SHOWN)}"
     if not settings:
         yield "proxyless-ignored", f"cannot be permissive at {who}: gRPC servers accept only mTLS"
     elif POLICY_KINDS[policy.kind].protects:
@@ -85,13 +86,3 @@ def _diagnose_workload(reader: Reader, mesh: Resource[Mesh], workload: Resource)
                 f"is proxyless, and its port {inbound.port} has the protocol {inbound.app_protocol} instead of grpc: "
                 "the mesh neither reaches nor protects it"
             )
-
-
-def _workloads(reader: Reader, mesh: str) -> list[Resource]:
-    keys = reader.lookup("by_label", "Dataplane", mesh, PROXYLESS, "true")
-    return [workload for key in keys if (workload := reader.get(*key)) is not None]
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - NAMES_SHOWN
-    return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")

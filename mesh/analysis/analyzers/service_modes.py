@@ -13,7 +13,7 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.diagnostic import Diagnostic, about
 from mesh.analysis.registry import Needs, analyzer
 from mesh.errors import FieldError
-from mesh.kinds.mesh import MESH, Mesh
+from mesh.kinds.mesh import Mesh, services_mode
 from mesh.kinds.policy_structs import BackendRef
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.services.service_key import ServiceKey
@@ -55,8 +55,7 @@ def check_service_references(resource: Resource, context: AnalysisContext) -> It
 
 def mesh_services_mode(context: AnalysisContext, name: str) -> str:
     """Return `meshServices.mode` of a mesh, or "" if the mesh does not exist."""
-    mesh = MESH.get(context.view, "", name)
-    return mesh.spec.mesh_services_mode if mesh is not None else ""
+    return services_mode(context.view, name) or ""
 
 
 def doomed_services(reader: Reader, mesh: Resource[Mesh]) -> list[Resource]:

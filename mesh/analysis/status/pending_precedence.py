@@ -8,7 +8,7 @@ from mesh.kinds.mesh import MESH, Mesh
 from mesh.policy.elements import Element, Traffic, elements_of, rivals_for, traffic_of
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.initial import initial_kinds, is_default_policy
-from mesh.policy.matching.proxy import same_zone
+from mesh.policy.matching.proxy import item_of, same_zone
 from mesh.reader import NoResources, Reader
 from mesh.resource import Resource
 
@@ -19,33 +19,55 @@ def pending_policies(reader: Reader) -> list[str]:
     Returns:
         Names such as `MeshTimeout default/request-timeout`.
     """
+    return [f"{policy.kind} {policy.mesh}/{policy.name}" for policy in _pending(reader)]
+
+
+def pending_warnings(reader: Reader, *, is_global: bool) -> Iterator[str]:
+    """Yield a warning for each pending policy, which says when it begins to count and where it can be deleted."""
+    for policy in _pending(reader):
+        if is_global:
+            when = "counts in each zone as soon as that zone has finished its upgrade"
+        else:
+            when = "will begin to count when the upgrade is finished"
+        text = f"{policy.kind} {policy.mesh}/{policy.name} {when}: until then, an initial policy overrides it"
+        is_copy = policy.origin == ("zone" if is_global else "global")
+        where = f" {_original(policy)}" if is_copy else ""
+        yield f"{text}; if you do not want its settings, delete it first{where}"
+
+
+def _original(copy: Resource) -> str:
+    """Return the cluster that wrote a synced policy, and the policy's name there, as a phrase."""
+    zone = item_of(copy).meta.written_in
+    cluster = f"in zone {zone}" if zone else "on Global"
+    namespace = f" in the namespace {copy.namespace}" if copy.namespace else ""
+    return f"{cluster}, where its name is {copy.display_name}{namespace}"
+
+
+def _pending(reader: Reader) -> Iterator[Resource]:
     if Feature.INITIAL_POLICIES_LAST.is_enabled(reader):
-        return []
-    return [
-        f"{kind} {mesh.name}/{name}"
-        for mesh in MESH.list(reader)
-        for kind in initial_kinds()
-        for name in overridden_in_kuma(mesh, reader.list(kind, mesh.name))
-    ]
+        return
+    for mesh in MESH.list(reader):
+        for kind in initial_kinds():
+            yield from overridden_in_kuma(mesh, reader.list(kind, mesh.name))
 
 
-def overridden_in_kuma(mesh: Resource[Mesh], policies: Iterable[Resource]) -> Iterator[str]:
-    """Yield the names of those policies of one kind that lose a setting to an initial one, as Kuma ranks them."""
+def overridden_in_kuma(mesh: Resource[Mesh], policies: Iterable[Resource]) -> Iterator[Resource]:
+    """Yield those policies of one kind that lose a setting to an initial one, as Kuma ranks them."""
     has_tags = mesh.spec.mesh_services_mode != "Exclusive"
     initial: list[Element] = []
-    own: dict[str, list[Element]] = {}
+    own: dict[Resource, list[Element]] = {}
     for policy in policies:
         # Without a cluster version, initial policies have no rank of their own.
         elements = [
             element for element in elements_of(NoResources(), policy) if not element.policy.meta.shadow
         ]
         if not is_default_policy(policy.kind, policy.mesh, policy.display_name):
-            own[policy.name] = elements
+            own[policy] = elements
         elif not is_fallback_policy(policy.kind, policy.mesh, policy.display_name):
             initial += (element for element in elements if element.is_broad)
-    for name, elements in own.items():
+    for policy, elements in own.items():
         if any(_loses(element, rival, has_tags) for element in elements for rival in initial):
-            yield name
+            yield policy
 
 
 def _loses(own: Element, initial: Element, has_tags: bool) -> bool:

@@ -14,7 +14,7 @@ import msgspec
 from mesh.admission.labels import PROXY_TYPE
 from mesh.documents.plain_values import plain
 from mesh.indexes import ANY_PROXY, target_term
-from mesh.kinds.mesh import MESH
+from mesh.kinds.mesh import services_mode
 from mesh.policy.binding import binding_policies
 from mesh.policy.elements import Callee
 from mesh.policy.matching.destination import Destination, may_be_tag, resolve_backend, resolve_outbound
@@ -22,7 +22,7 @@ from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import Bindings, Selection, consider
 from mesh.policy.values import Item, TargetRef, elements
 from mesh.proxies.selection import is_redirected, telling_labels
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, Resource
 
@@ -89,8 +89,7 @@ class Population:
 
     def __init__(self, reader: Reader, mesh: str) -> None:
         self.reader, self.mesh = reader, mesh
-        resource = MESH.get(reader, "", mesh)
-        self._has_tag_hosts = resource is None or resource.spec.mesh_services_mode != "Exclusive"
+        self._has_tag_hosts = services_mode(reader, mesh) != "Exclusive"
         self._groups: dict[object, Iterator[Group]] = {}
 
     def candidates(self, policy: Resource) -> Iterator[Group]:
@@ -225,7 +224,7 @@ def backend_refs(route: Item) -> Iterator[tuple[str, TargetRef]]:
 
 def backends_of(reader: Reader, route: Item, ref: TargetRef) -> list[Destination]:
     """Return the resources to which a backendRef leads from any zone, whatever its port."""
-    keys = reader.lookup("by_display_name", ref["kind"], route.meta.mesh, ref.get("name") or "")
-    zones = {service.zone for key in keys if (service := reader.get(*key)) is not None} or {""}
+    namesakes = indexed(reader, "by_display_name", ref["kind"], route.meta.mesh, ref.get("name") or "")
+    zones = {service.zone for service in namesakes} or {""}
     whole = {**ref, "sectionName": ""}
     return [backend for zone in sorted(zones) for backend in resolve_backend(reader, route.meta, whole, zone)]

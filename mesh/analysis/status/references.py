@@ -37,7 +37,7 @@ from mesh.records import OUTSIDE_BACKEND, SERVICE_DETAILS
 from mesh.records.outside_backends import record_name
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, ORIGIN, SERVICE_TAG, Resource
-from mesh.wording import some_of
+from mesh.wording import pairs_of, some_of
 from mesh.work import spend
 
 type Role = Literal["target", "backend", "caller", "denied"]
@@ -100,7 +100,7 @@ class References:
         for labels in dict.fromkeys(telemetry_backends.references(policy)):
             if not any(labels <= frozenset(own.items()) for own in known):
                 wanted = dict(sorted(labels))
-                what = f"the labels {_pairs(wanted)}, which no {telemetry_backends.BACKEND} has"
+                what = f"the labels {pairs_of(wanted)}, which no {telemetry_backends.BACKEND} has"
                 yield _unmatched("openTelemetry.backendRef", what, wanted, known)
 
     def target(self, stored: Resource) -> Missing | None:
@@ -267,9 +267,9 @@ class References:
                 path, f"service {service!r}, which does not exist", service, _similar(service, names)
             )
         elif service is None:
-            yield _unmatched(path, f"the tags {_pairs(tags)}, which no proxy has", tags, own)
+            yield _unmatched(path, f"the tags {pairs_of(tags)}, which no proxy has", tags, own)
         else:
-            what = f"the subset {_pairs(others)} of service {service!r}, which has no instances"
+            what = f"the subset {pairs_of(others)} of service {service!r}, which has no instances"
             yield _unmatched(path, what, others, own)
 
     def _has_tags(self, tags: Mapping[str, str]) -> bool:
@@ -447,7 +447,3 @@ def _similar(name: str, known: Iterable[str]) -> str:
     names = sorted(known)
     spend(10 * len(names))
     return closest(name, names)
-
-
-def _pairs(pairs: Mapping[str, str]) -> str:
-    return ", ".join(f"{key}={value}" for key, value in pairs.items())

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -10,8 +10,8 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Credential, Model, PolicyKind, Url, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.base import Credential, Model, NonEmpty, PolicyKind, Url, default
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import (
     BackendResourceRef,
     Match,
@@ -21,8 +21,6 @@ from mesh.kinds.policy_structs import (
 )
 from mesh.reader import Reader
 from mesh.resource import Resource
-
-NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class JsonValue(Model):
@@ -180,23 +178,19 @@ def validate(resource: Resource[MeshAccessLog], reader: Reader) -> Errors:
     top = policy_checks.top_kind(spec.target_ref)
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     yield from policy_checks.lists(spec)
-    for index, inlet in enumerate(spec.from_):
-        yield from policy_checks.target_ref(inlet.target_ref, f"spec.from[{index}].targetRef", ("Mesh",))
-        yield from _backends(inlet.default.backends, f"spec.from[{index}].default.backends")
+    yield from policy_checks.targeted(spec.from_, "from", ("Mesh",), _config)
     kinds = ("Mesh",) if top == "MeshGateway" else (*policy_checks.DESTINATIONS, "MeshHTTPRoute")
-    for index, outlet in enumerate(spec.to):
-        yield from policy_checks.target_ref(outlet.target_ref, f"spec.to[{index}].targetRef", kinds)
-        yield from _backends(outlet.default.backends, f"spec.to[{index}].default.backends")
+    yield from policy_checks.targeted(spec.to, "to", kinds, _config)
     for index, rule in enumerate(spec.rules):
         yield from policy_checks.matches(rule.matches, f"spec.rules[{index}]")
-        yield from _backends(rule.default.backends, f"spec.rules[{index}].default.backends")
+        yield from _config(rule.default, f"spec.rules[{index}].default")
 
 
-def _backends(backends: Sequence[Backend] | None, path: str) -> Errors:
-    if backends is None:
-        yield FieldError(path, policy_checks.DEFINED)
-    for index, backend in enumerate(backends or ()):
-        yield from _backend(backend, f"{path}[{index}]")
+def _config(config: PolicyConfig, path: str) -> Errors:
+    if config.backends is None:
+        yield FieldError(f"{path}.backends", policy_checks.DEFINED)
+    for index, backend in enumerate(config.backends or ()):
+        yield from _backend(backend, f"{path}.backends[{index}]")
 
 
 def _backend(backend: Backend, path: str) -> Errors:
@@ -261,9 +255,6 @@ KIND = PolicyKind(
     spec_type=MeshAccessLog,
     config_type=PolicyConfig,
     status_type=PolicyStatus,
-    arg="meshaccesslog",
-    singular="Mesh Access Log",
-    plural="Mesh Access Logs",
     short="mal",
     in_kumactl=True,
     from_is_rules=True,

@@ -9,7 +9,7 @@ from mesh.errors import FieldError
 from mesh.formats import regexes
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Int32, Model, PolicyKind, Url, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import (
     BackendResourceRef,
     OpenTelemetry,
@@ -224,9 +224,6 @@ KIND = PolicyKind(
     spec_type=MeshMetric,
     config_type=PolicyConfig,
     status_type=PolicyStatus,
-    arg="meshmetric",
-    singular="Mesh Metric",
-    plural="Mesh Metrics",
     short="mm",
     in_kumactl=True,
     order=1500,

@@ -9,7 +9,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Credential, IntOrString, Model, PolicyKind, Url, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import OpenTelemetry, PolicyStatus, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -129,8 +129,6 @@ def validate(resource: Resource[MeshTrace], reader: Reader) -> Errors:
     path, config = "spec.default", spec.default
     if config.backends is None:
         yield FieldError(f"{path}.backends", policy_checks.DEFINED)
-    elif len(config.backends) > 1:
-        yield FieldError(f"{path}.backends", "must have zero or one backend defined")
     for index, backend in enumerate(config.backends or ()):
         yield from _backend(backend, f"{path}.backends[{index}]")
     for index, tag in enumerate(config.tags or ()):
@@ -206,9 +204,6 @@ KIND = PolicyKind(
     spec_type=MeshTrace,
     config_type=PolicyConfig,
     status_type=PolicyStatus,
-    arg="meshtrace",
-    singular="Mesh Trace",
-    plural="Mesh Traces",
     short="mtr",
     in_kumactl=True,
     order=700,

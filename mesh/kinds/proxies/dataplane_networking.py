@@ -283,10 +283,6 @@ class Networking(Model, gc=True, weakref=True):
 _LOOPBACK = "127.0.0.1"
 _BACKEND_KINDS = ("MeshExternalService", "MeshMultiZoneService", "MeshService")
 _BAD_BACKEND_KIND = f"invalid value. Available values are: {','.join(_BACKEND_KINDS)}"
-_BAD_NAME = (
-    "invalid characters. A lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, "
-    "'-' or '.', and must start and end with an alphanumeric character"
-)
 _POSITIVE = "must have a positive value"
 
 
@@ -476,7 +472,7 @@ def _reachable_ref(path: str, ref: ReachableRef) -> Errors:
     if ref.name and ref.labels:
         yield FieldError(f"{path}.labels", "labels cannot be defined when name is specified")
     if ref.name and not is_1123_subdomain(ref.name):
-        yield FieldError(f"{path}.name", _BAD_NAME)
+        yield FieldError(f"{path}.name", checks.NOT_A_NAME)
     if not ref.name and ref.namespace:
         yield FieldError(f"{path}.name", "name is required, when namespace is defined")
     if ref.selects_all and ref.port is not None:

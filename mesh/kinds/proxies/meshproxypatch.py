@@ -8,7 +8,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import FreeForm, FreeText, Model, PolicyKind, Tags
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors, set_fields
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -188,13 +188,6 @@ class MeshProxyPatch(Model, kw_only=True):
 
 
 type AnyMod = ClusterMod | ListenerMod | FilterMod | VirtualHostMod
-_SORTS = {
-    "cluster": "cluster",
-    "listener": "listener",
-    "network_filter": "networkFilter",
-    "http_filter": "httpFilter",
-    "virtual_host": "virtualHost",
-}
 
 
 def validate(resource: Resource[MeshProxyPatch], reader: Reader) -> Errors:
@@ -212,13 +205,12 @@ def validate(resource: Resource[MeshProxyPatch], reader: Reader) -> Errors:
 
 
 def _modification(change: Modification, path: str) -> Errors:
-    present = [name for name in _SORTS if getattr(change, name) is not None]
+    present = set_fields(change)
     if len(present) != 1:
         text = "exactly one modification can be defined at a time. Currently, {} modifications are defined"
         yield FieldError(path, text.format(len(present)))
-    for name in present:
-        mod: AnyMod = getattr(change, name)
-        yield from _mod(mod, _SORTS[name], f"{path}.{_SORTS[name]}")
+    for name, mod in present.items():
+        yield from _mod(mod, name, f"{path}.{name}")
 
 
 def _mod(mod: AnyMod, sort: str, path: str) -> Errors:
@@ -283,9 +275,8 @@ def _pattern_warnings(resource: Resource[MeshProxyPatch]) -> Iterator[str]:
     The types in a JSON patch are only known when it is applied, so patterns are recognized by their field names.
     """
     for index, change in enumerate(resource.spec.default.append_modifications or ()):
-        for attribute, name in zip(change.__struct_fields__, change.__struct_encode_fields__, strict=True):
-            mod = getattr(change, attribute)
-            for at, patch in enumerate(mod.json_patches or () if mod is not None else ()):
+        for name, mod in set_fields(change).items():
+            for at, patch in enumerate(mod.json_patches or ()):
                 path = f"spec.default.appendModifications[{index}].{name}.jsonPatches[{at}].value"
                 parent, field = ["", "", *patch.path.split("/")][-2:]
                 for pattern in _patterns_in(parent, field, patch.value):
@@ -312,10 +303,6 @@ KIND = PolicyKind(
     spec_type=MeshProxyPatch,
     selectors=("match",),
     config_type=PolicyConfig,
-    arg="meshproxypatch",
-    arg_aliases=("meshproxypatches",),
-    singular="Mesh Proxy Patch",
-    plural="Mesh Proxy Patches",
     short="mpp",
     in_kumactl=True,
     order=9999,

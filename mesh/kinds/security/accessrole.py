@@ -175,16 +175,7 @@ def validate_role(resource: Resource[AccessRole], reader: Reader) -> Errors:
 
 
 def _qualifier(qualifier: Qualifier, path: str) -> Errors:
-    parts = (
-        qualifier.target_ref,
-        qualifier.to,
-        qualifier.from_,
-        qualifier.sources,
-        qualifier.destinations,
-        qualifier.selectors,
-        qualifier.dp_token,
-    )
-    if all(part is None for part in parts):
+    if qualifier == Qualifier():
         yield FieldError(path, "qualifier cannot be empty")
     for name, section in (("to", qualifier.to), ("from", qualifier.from_)):
         if section is not None and section.target_ref is None:
@@ -194,7 +185,8 @@ def _qualifier(qualifier: Qualifier, path: str) -> Errors:
         if not token.tags:
             yield FieldError(f"{path}.dpToken.tags", EMPTY)
         for number, tag in enumerate(token.tags):
-            yield from _not_empty((tag.name,), f"{path}.dpToken.tags", suffix=".name", start=number)
+            if not tag.name:
+                yield FieldError(f"{path}.dpToken.tags[{number}].name", EMPTY)
 
 
 def validate_binding(resource: Resource[AccessRoleBinding], reader: Reader) -> Errors:
@@ -205,19 +197,16 @@ def validate_binding(resource: Resource[AccessRoleBinding], reader: Reader) -> E
     yield from _not_empty(binding.roles, "roles")
 
 
-def _not_empty(texts: Iterable[str], path: str, *, suffix: str = "", start: int = 0) -> Errors:
-    for number, text in enumerate(texts, start):
+def _not_empty(texts: Iterable[str], path: str) -> Errors:
+    for number, text in enumerate(texts):
         if not text:
-            yield FieldError(f"{path}[{number}]{suffix}", EMPTY)
+            yield FieldError(f"{path}[{number}]", EMPTY)
 
 
 ACCESS_ROLE = Kind(
     name="AccessRole",
     scope="global",
     path="access-roles",
-    arg="access-role",
-    singular="Access Role",
-    plural="Access Roles",
     spec_type=AccessRole,
     selectors=("rules",),
     wrapped=False,
@@ -238,9 +227,6 @@ ACCESS_ROLE_BINDING = Kind(
     name="AccessRoleBinding",
     scope="global",
     path="access-role-bindings",
-    arg="access-role-binding",
-    singular="Access Role Binding",
-    plural="Access Role Bindings",
     spec_type=AccessRoleBinding,
     selectors=("subjects",),
     wrapped=False,

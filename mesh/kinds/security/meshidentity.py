@@ -8,8 +8,7 @@ import msgspec
 from msgspec import Meta, field
 
 from mesh.errors import FieldError
-from mesh.formats.durations import parse_ns
-from mesh.formats.go_templates import TemplateError, parse
+from mesh.formats.go_templates import AnyLabels, TemplateError, parse
 from mesh.kinds import checks
 from mesh.kinds.base import (
     Duration,
@@ -24,6 +23,7 @@ from mesh.kinds.base import (
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Condition, LabelSelector
 from mesh.kinds.mesh import EXTERNAL_TYPES
+from mesh.kinds.policy_checks import non_negative_duration
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -398,7 +398,7 @@ def _authority(path: str, authority: ExternalAuthority, config: object) -> Error
         reason = f"must be at most {CERTIFICATES_BYTES_MAX} bytes of CA certificates in PEM, without a key"
         yield FieldError(f"{path}.roots", reason)
     try:
-        yield from _not_negative(f"{path}.expiry", authority.expiry or None)
+        yield from non_negative_duration(authority.expiry or None, f"{path}.expiry")
     except ValueError:
         yield FieldError(f"{path}.expiry", "must be a duration, such as 24h")
 
@@ -414,7 +414,7 @@ def _spiffe_id(path: str, spiffe_id: SpiffeId) -> Errors:
             yield FieldError(f"{path}.{name}", f"couldn't parse template: {error}")
             continue
         try:
-            rendered = template.render(_SAMPLE, _Labels())
+            rendered = template.render(_SAMPLE, AnyLabels())
         except TemplateError:  # this is only a warning, which warn_identity reports
             continue
         if name == "path" and not rendered.startswith("/"):
@@ -428,42 +428,26 @@ def warn_identity(resource: Resource) -> Iterator[str]:
     spiffe_id: SpiffeId = resource.spec.spiffe_id or SpiffeId()
     for name, text in (("trustDomain", spiffe_id.trust_domain), ("path", spiffe_id.path)):
         try:
-            parse(text or "").render(_SAMPLE, _Labels())
+            parse(text or "").render(_SAMPLE, AnyLabels())
         except TemplateError as error:
             yield f"spec.spiffeID.{name} cannot be rendered, so no proxy gets this identity: {error}"
 
 
-class _Labels(dict[str, str]):
-    """A stand-in for a proxy's labels that contains every key, so that any template can be test-rendered."""
-
-    def __contains__(self, key: object) -> bool:
-        return True
-
-    def __missing__(self, key: str) -> str:
-        return "label"
-
-
 def _provider(path: str, provider: Provider) -> Errors:
-    settings = {"Bundled": provider.bundled, "Spire": provider.spire, "Extension": provider.extension}
-    if settings[provider.type] is None:
+    if provider.type.lower() not in checks.set_fields(provider):
         yield FieldError(f"{path}.{provider.type.lower()}", "configuration needs to be defined")
     elif provider.type == "Bundled" and provider.bundled is not None:
         yield from _bundled(f"{path}.bundled", provider.bundled)
     elif provider.type == "Spire" and provider.spire is not None and provider.spire.agent is not None:
-        yield from _not_negative(f"{path}.spire.agent.timeout", provider.spire.agent.timeout)
+        yield from non_negative_duration(provider.spire.agent.timeout, f"{path}.spire.agent.timeout")
     elif provider.type == "Extension" and provider.extension is not None and not provider.extension.name:
         yield FieldError(f"{path}.extension.name", "extension name needs to be defined")
 
 
-def _not_negative(path: str, duration: str | None) -> Errors:
-    if duration is not None and parse_ns(duration) < 0:
-        yield FieldError(path, "must not be negative when defined")
-
-
 def _bundled(path: str, bundled: Bundled) -> Errors:
     if bundled.certificate_parameters is not None:
-        yield from _not_negative(
-            f"{path}.certificateParameters.expiry", bundled.certificate_parameters.expiry
+        yield from non_negative_duration(
+            bundled.certificate_parameters.expiry, f"{path}.certificateParameters.expiry"
         )
     generated = bundled.autogenerate is not None and bundled.autogenerate.enabled is True
     if generated:
@@ -513,10 +497,7 @@ MESH_IDENTITY = Kind(
     name="MeshIdentity",
     scope="mesh",
     path="meshidentities",
-    arg="meshidentity",
     short="mid",
-    singular="Mesh Identity",
-    plural="Mesh Identities",
     spec_type=MeshIdentity,
     status_type=MeshIdentityStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
@@ -539,10 +520,7 @@ MESH_TRUST = Kind(
     name="MeshTrust",
     scope="mesh",
     path="meshtrusts",
-    arg="meshtrust",
     short="mtrust",
-    singular="Mesh Trust",
-    plural="Mesh Trusts",
     spec_type=MeshTrust,
     status_type=MeshTrustStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,

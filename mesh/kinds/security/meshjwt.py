@@ -18,7 +18,7 @@ from mesh.errors import FieldError
 from mesh.formats import pem
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Credential, Duration, Model, PolicyKind, Url, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security import jwks
 from mesh.reader import Reader
@@ -247,9 +247,6 @@ KIND = PolicyKind(
     spec_type=MeshJWT,
     selectors=("providers", "allow"),
     config_type=PolicyConfig,
-    arg="meshjwt",
-    singular="Mesh JWT",
-    plural="Mesh JWTs",
     short="mjwt",
     order=1150,
     to_of_gateways=True,

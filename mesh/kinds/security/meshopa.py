@@ -13,7 +13,7 @@ from mesh.errors import FieldError
 from mesh.formats.durations import parse_ns
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, FreeText, Model, PolicyKind, SecretName
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.security.meshidentity import SecretRef
 from mesh.reader import Reader
@@ -237,9 +237,6 @@ KIND = PolicyKind(
     path="meshopas",
     spec_type=MeshOPA,
     config_type=PolicyConfig,
-    arg="meshopa",
-    singular="Mesh OPA",
-    plural="Mesh OPAs",
     short="mopa",
     order=1160,
     validate=validate,

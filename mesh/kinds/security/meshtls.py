@@ -1,5 +1,6 @@
 """MeshTLS: configures whether proxies accept plaintext traffic, and their TLS versions and ciphers."""
 
+from functools import partial
 from typing import Literal
 
 import msgspec
@@ -7,7 +8,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Model, PolicyKind, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -94,15 +95,10 @@ def validate(resource: Resource[MeshTLS], reader: Reader) -> Errors:
     spec = resource.spec
     yield from policy_checks.top_ref(spec, _TOP)
     yield from policy_checks.lists(spec, required=False)
-    for index, inlet in enumerate(spec.from_):
-        yield from policy_checks.target_ref(inlet.target_ref, f"spec.from[{index}].targetRef", ("Mesh",))
-        yield from _config(
-            inlet.default, f"spec.from[{index}].default", policy_checks.top_kind(spec.target_ref)
-        )
+    check = partial(_config, top=policy_checks.top_kind(spec.target_ref))
+    yield from policy_checks.targeted(spec.from_, "from", ("Mesh",), check)
     for index, rule in enumerate(spec.rules):
-        yield from _config(
-            rule.default, f"spec.rules[{index}].default", policy_checks.top_kind(spec.target_ref)
-        )
+        yield from check(rule.default, f"spec.rules[{index}].default")
 
 
 def _config(config: PolicyConfig, path: str, top: str) -> Errors:
@@ -130,10 +126,6 @@ KIND = PolicyKind(
     path="meshtlses",
     spec_type=MeshTLS,
     config_type=PolicyConfig,
-    arg="meshtls",
-    arg_aliases=("meshtlses",),
-    singular="Mesh TLS",
-    plural="Mesh TLSes",
     short="mtls",
     in_kumactl=True,
     from_is_rules=True,

@@ -8,7 +8,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -122,9 +122,6 @@ KIND = PolicyKind(
     spec_type=MeshTrafficPermission,
     selectors=("allow", "allowWithShadowDeny", "deny"),
     config_type=PolicyConfig,
-    arg="meshtrafficpermission",
-    singular="Mesh Traffic Permission",
-    plural="Mesh Traffic Permissions",
     short="mtp",
     in_kumactl=True,
     decides_paths=True,

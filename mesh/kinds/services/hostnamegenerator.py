@@ -2,9 +2,9 @@
 
 from mesh.errors import FieldError
 from mesh.formats.dns_names import subdomain_errors
-from mesh.formats.go_templates import TemplateError, parse
+from mesh.formats.go_templates import AnyLabels, TemplateError, parse
 from mesh.kinds.base import Kds, Kind, Model
-from mesh.kinds.checks import Errors
+from mesh.kinds.checks import Errors, set_fields
 from mesh.kinds.common import Extension, LabelSelector
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -48,28 +48,12 @@ _SAMPLE = {
 _TEMPLATE = "spec.template"
 
 
-class _AnyLabel(dict[str, str]):
-    """A stand-in for a service's labels that contains every key, so that any template can be test-rendered."""
-
-    def __contains__(self, key: object) -> bool:
-        return True
-
-    def __missing__(self, key: str) -> str:
-        return "label"
-
-
 def validate(resource: Resource[HostnameGenerator], reader: Reader) -> Errors:
     generator = resource.spec
     yield from _template(generator.template)
-    selector = generator.selector
     if generator.extension is not None and not generator.extension.type:
         yield FieldError("spec.extension.type", "must not be empty")
-    chosen = (
-        ()
-        if selector is None
-        else (selector.mesh_service, selector.mesh_external_service, selector.mesh_multi_zone_service)
-    )
-    if sum(part is not None for part in chosen) != 1:
+    if len(set_fields(generator.selector or Selector())) != 1:
         message = "exact one selector (meshService, meshExternalService) must be defined"
         yield FieldError("spec.selector", message)
 
@@ -85,7 +69,7 @@ def _template(text: str) -> Errors:
         yield FieldError(_TEMPLATE, f"couldn't parse template: {error}")
         return
     try:
-        rendered = template.render(_SAMPLE, _AnyLabel())
+        rendered = template.render(_SAMPLE, AnyLabels())
     except TemplateError as error:
         yield FieldError(_TEMPLATE, f"couldn't render template with stub values: {error}")
         return
@@ -98,10 +82,7 @@ HOSTNAME_GENERATOR = Kind(
     name="HostnameGenerator",
     scope="global",
     path="hostnamegenerators",
-    arg="hostnamegenerator",
     short="hg",
-    singular="Hostname Generator",
-    plural="Hostname Generators",
     spec_type=HostnameGenerator,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate,

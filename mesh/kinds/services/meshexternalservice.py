@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import checks
-from mesh.kinds.base import Kds, KeyMaterial, Kind, Model, Port, SecretName, default
+from mesh.kinds.base import Kds, KeyMaterial, Kind, Model, NonEmpty, Port, SecretName, default
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Address, Extension, HostnameGeneratorStatus, Vip
 from mesh.limits import SERVICE_NAME_CHARS_MAX
@@ -31,6 +31,16 @@ class Match(Model, kw_only=True):
     port: Port
     protocol: Literal["tcp", "grpc", "http", "http2"] = default("tcp")
 
+    @property
+    def section(self) -> str:
+        """The value by which `sectionName` refers to this port: its number."""
+        return str(self.port)
+
+    @property
+    def app_protocol(self) -> str:
+        """The protocol, under the name that it has in the ports of other destinations."""
+        return self.protocol
+
 
 class Endpoint(Model):
     """A server of the external service.
@@ -42,7 +52,7 @@ class Endpoint(Model):
             default, 0.
     """
 
-    address: Annotated[str, Meta(min_length=1)]
+    address: NonEmpty
     port: Port
     priority: Annotated[int, Meta(ge=0, le=128)] | None = None
 
@@ -265,10 +275,7 @@ MESH_EXTERNAL_SERVICE = Kind(
     name="MeshExternalService",
     scope="mesh",
     path="meshexternalservices",
-    arg="meshexternalservice",
     short="extsvc",
-    singular="Mesh External Service",
-    plural="Mesh External Services",
     spec_type=MeshExternalService,
     selectors=("subjectAltNames",),
     status_type=MeshExternalServiceStatus,

@@ -214,9 +214,7 @@ def validate(resource: Resource[MeshService], reader: Reader) -> Errors:
     service = resource.spec
     if len(resource.display_name) > SERVICE_NAME_CHARS_MAX:
         yield FieldError("name", f"must not be longer than {SERVICE_NAME_CHARS_MAX} characters")
-    selector = service.selector
-    given = (selector.dataplane_tags, selector.dataplane_ref, selector.dataplane_labels)
-    if sum(part is not None for part in given) > 1:
+    if len(checks.set_fields(service.selector)) > 1:
         message = "must specify only one of: dataplaneTags, dataplaneRef, or dataplaneLabels"
         yield FieldError("spec.selector", message)
     for position, port in enumerate(service.ports):
@@ -267,10 +265,7 @@ MESH_SERVICE = Kind(
     name="MeshService",
     scope="mesh",
     path="meshservices",
-    arg="meshservice",
     short="msvc",
-    singular="Mesh Service",
-    plural="Mesh Services",
     spec_type=MeshService,
     status_type=MeshServiceStatus,
     is_destination=True,
@@ -292,10 +287,7 @@ MESH_MULTI_ZONE_SERVICE = Kind(
     name="MeshMultiZoneService",
     scope="mesh",
     path="meshmultizoneservices",
-    arg="meshmultizoneservice",
     short="mzsvc",
-    singular="Mesh Multi Zone Service",
-    plural="Mesh Multi Zone Services",
     spec_type=MeshMultiZoneService,
     status_type=MeshMultiZoneServiceStatus,
     is_destination=True,

@@ -1,13 +1,12 @@
 """Workload, MeshZoneAddress and MeshOpenTelemetryBackend: small kinds related to services."""
 
-from typing import Annotated, Literal
+from typing import Literal
 
 import msgspec
-from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import checks
-from mesh.kinds.base import Int32, Kds, Kind, Model, Port, Url, default
+from mesh.kinds.base import Int32, Kds, Kind, Model, NonEmpty, Port, Url, default
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import Condition
 from mesh.limits import NAME_CHARS_MAX
@@ -47,7 +46,7 @@ class MeshZoneAddress(Model):
         port: The port that other zones connect to.
     """
 
-    address: Annotated[str, Meta(min_length=1)]
+    address: NonEmpty
     port: Port
 
 
@@ -137,10 +136,7 @@ WORKLOAD = Kind(
     name="Workload",
     scope="mesh",
     path="workloads",
-    arg="workload",
     short="wl",
-    singular="Workload",
-    plural="Workloads",
     spec_type=Workload,
     status_type=WorkloadStatus,
     kds=Kds.ZONE_TO_GLOBAL,
@@ -156,10 +152,7 @@ MESH_ZONE_ADDRESS = Kind(
     name="MeshZoneAddress",
     scope="mesh",
     path="meshzoneaddresses",
-    arg="meshzoneaddress",
     short="mza",
-    singular="Mesh Zone Address",
-    plural="Mesh Zone Addresses",
     spec_type=MeshZoneAddress,
     kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
     validate=validate_zone_address,
@@ -174,10 +167,7 @@ MESH_OPEN_TELEMETRY_BACKEND = Kind(
     name="MeshOpenTelemetryBackend",
     scope="mesh",
     path="meshopentelemetrybackends",
-    arg="meshopentelemetrybackend",
     short="motb",
-    singular="Mesh OpenTelemetry Backend",
-    plural="Mesh OpenTelemetry Backends",
     spec_type=MeshOpenTelemetryBackend,
     status_type=MeshOpenTelemetryBackendStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,

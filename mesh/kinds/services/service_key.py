@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from mesh.kinds.proxies.pods import parse_service_tag
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, Resource, zone_in
 
 
@@ -60,8 +60,7 @@ class ServiceKey(NamedTuple):
 
     def mesh_services(self, reader: Reader) -> list[Resource]:
         """Return the stored MeshServices that this key includes."""
-        keys = reader.lookup("by_display_name", "MeshService", self.mesh, self.name)
-        namesakes = filter(None, (reader.get(*key) for key in keys))
+        namesakes = indexed(reader, "by_display_name", "MeshService", self.mesh, self.name)
         return [service for service in namesakes if self.includes(ServiceKey.from_resource(service))]
 
     @property

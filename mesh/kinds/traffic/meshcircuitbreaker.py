@@ -5,7 +5,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors, set_fields
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -164,14 +164,8 @@ def validate(resource: Resource[MeshCircuitBreaker], reader: Reader) -> Errors:
     spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     yield from policy_checks.lists(spec, replaced=("from",))
-    for index, inlet in enumerate(spec.from_):
-        yield from policy_checks.target_ref(inlet.target_ref, f"spec.from[{index}].targetRef", ("Mesh",))
-        yield from _config(inlet.default, f"spec.from[{index}].default")
-    for index, outlet in enumerate(spec.to):
-        yield from policy_checks.target_ref(
-            outlet.target_ref, f"spec.to[{index}].targetRef", policy_checks.DESTINATIONS
-        )
-        yield from _config(outlet.default, f"spec.to[{index}].default")
+    yield from policy_checks.targeted(spec.from_, "from", ("Mesh",), _config)
+    yield from policy_checks.targeted(spec.to, "to", policy_checks.DESTINATIONS, _config)
     for index, rule in enumerate(spec.rules):
         yield from _config(rule.default, f"spec.rules[{index}].default")
 
@@ -181,12 +175,8 @@ def _config(config: PolicyConfig, path: str) -> Errors:
         text = "at least one of: 'connectionLimits' or 'outlierDetection' should be configured"
         yield FieldError(path, text)
     if (limits := config.connection_limits) is not None:
-        at = f"{path}.connectionLimits"
-        yield from policy_checks.greater_than_zero(limits.max_connections, f"{at}.maxConnections")
-        yield from policy_checks.greater_than_zero(limits.max_connection_pools, f"{at}.maxConnectionPools")
-        yield from policy_checks.greater_than_zero(limits.max_pending_requests, f"{at}.maxPendingRequests")
-        yield from policy_checks.greater_than_zero(limits.max_retries, f"{at}.maxRetries")
-        yield from policy_checks.greater_than_zero(limits.max_requests, f"{at}.maxRequests")
+        for name, limit in set_fields(limits).items():
+            yield from policy_checks.greater_than_zero(limit, f"{path}.connectionLimits.{name}")
     if (outliers := config.outlier_detection) is not None:
         yield from _outliers(outliers, f"{path}.outlierDetection")
 
@@ -202,23 +192,14 @@ def _outliers(outliers: OutlierDetection, path: str) -> Errors:
         yield FieldError(f"{path}.detectors", policy_checks.DEFINED)
 
 
-_DETECTORS = {
-    "total_failures": "totalFailures",
-    "gateway_failures": "gatewayFailures",
-    "local_origin_failures": "localOriginFailures",
-    "success_rate": "successRate",
-    "failure_percentage": "failurePercentage",
-}
-
-
 def _detectors(detectors: Detectors, path: str) -> Errors:
-    if all(getattr(detectors, name) is None for name in _DETECTORS):
-        yield FieldError(path, f"must have at least one defined: {', '.join(_DETECTORS.values())}")
-    for name in ("total_failures", "gateway_failures", "local_origin_failures"):
-        if (detector := getattr(detectors, name)) is not None:
-            yield from policy_checks.greater_than_zero(
-                detector.consecutive, f"{path}.{_DETECTORS[name]}.consecutive"
-            )
+    if detectors == Detectors():
+        yield FieldError(
+            path, f"must have at least one defined: {', '.join(Detectors.__struct_encode_fields__)}"
+        )
+    for name, detector in set_fields(detectors).items():
+        if isinstance(detector, Consecutive):
+            yield from policy_checks.greater_than_zero(detector.consecutive, f"{path}.{name}.consecutive")
     if (rate := detectors.success_rate) is not None:
         at = f"{path}.successRate"
         yield from policy_checks.greater_than_zero(rate.minimum_hosts, f"{at}.minimumHosts")
@@ -248,9 +229,6 @@ KIND = PolicyKind(
     initial_names=("mesh-circuit-breaker-all", "zz-outlier-detection"),
     config_type=PolicyConfig,
     configures_clusters=True,
-    arg="meshcircuitbreaker",
-    singular="Mesh Circuit Breaker",
-    plural="Mesh Circuit Breakers",
     short="mcb",
     in_kumactl=True,
     from_is_rules=True,

@@ -1,7 +1,7 @@
 """MeshFaultInjection: injects faults into requests, for testing clients."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 from typing import Annotated
 
@@ -10,7 +10,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import REQUESTS, HeaderMatch, Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -129,10 +129,6 @@ class MeshFaultInjection(Model):
 
 _FROM = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset")
 _BANDWIDTH = re.compile(r"\d*\s?[kMG]bps")
-_GATEWAY_FROM = (
-    "must not be defined when the scope includes a Gateway, select only proxyType Sidecar or select only "
-    "gateways and use spec.to"
-)
 
 
 def validate(resource: Resource[MeshFaultInjection], reader: Reader) -> Errors:
@@ -143,17 +139,13 @@ def validate(resource: Resource[MeshFaultInjection], reader: Reader) -> Errors:
     if spec.to and not policy_checks.includes_gateways(ref):
         yield FieldError("spec.to", policy_checks.TO_NEEDS_GATEWAY)
     if spec.from_ and policy_checks.includes_gateways(ref):
-        yield FieldError("spec.from", _GATEWAY_FROM)
-    for index, inlet in enumerate(spec.from_):
-        yield from policy_checks.target_ref(inlet.target_ref, f"spec.from[{index}].targetRef", _FROM)
-        yield from _faults(inlet.default.http or (), f"spec.from[{index}].default.http")
-    for index, outlet in enumerate(spec.to):
-        yield from policy_checks.target_ref(outlet.target_ref, f"spec.to[{index}].targetRef", ("Mesh",))
-        yield from _faults(outlet.default.http or (), f"spec.to[{index}].default.http")
+        yield FieldError("spec.from", policy_checks.FROM_AT_GATEWAY)
+    yield from policy_checks.targeted(spec.from_, "from", _FROM, _config)
+    yield from policy_checks.targeted(spec.to, "to", ("Mesh",), _config)
     for index, rule in enumerate(spec.rules):
         for position, match in enumerate(rule.matches or ()):
             yield from _match(match, f"spec.rules[{index}].matches[{position}]")
-        yield from _faults(rule.default.http or (), f"spec.rules[{index}].default.http")
+        yield from _config(rule.default, f"spec.rules[{index}].default")
 
 
 def matches_headers(resource: Resource) -> bool:
@@ -183,18 +175,18 @@ def _pattern_warnings(resource: Resource[MeshFaultInjection]) -> Iterator[str]:
             yield from policy_checks.unusable_conditions(match.headers, path)
 
 
-def _faults(faults: Sequence[Fault], path: str) -> Errors:
-    for index, fault in enumerate(faults):
+def _config(config: PolicyConfig, path: str) -> Errors:
+    for index, fault in enumerate(config.http or ()):
         if (abort := fault.abort) is not None:
-            at = f"{path}.abort[{index}]"
+            at = f"{path}.http.abort[{index}]"
             yield from policy_checks.in_range(abort.http_status, f"{at}.httpStatus", 100, 599)
             yield from policy_checks.percentage(abort.percentage, f"{at}.percentage")
         if (delay := fault.delay) is not None:
-            at = f"{path}.delay[{index}]"
+            at = f"{path}.http.delay[{index}]"
             yield from policy_checks.non_negative_duration(delay.value, f"{at}.value")
             yield from policy_checks.percentage(delay.percentage, f"{at}.percentage")
         if (bandwidth := fault.response_bandwidth) is not None:
-            at = f"{path}.responseBandwidth[{index}]"
+            at = f"{path}.http.responseBandwidth[{index}]"
             if not _BANDWIDTH.fullmatch(bandwidth.limit):
                 yield FieldError(f"{at}.limit", "must be in kbps/Mbps/Gbps units")
             yield from policy_checks.percentage(bandwidth.percentage, f"{at}.percentage")
@@ -205,9 +197,6 @@ KIND = PolicyKind(
     path="meshfaultinjections",
     spec_type=MeshFaultInjection,
     config_type=PolicyConfig,
-    arg="meshfaultinjection",
-    singular="Mesh Fault Injection",
-    plural="Mesh Fault Injections",
     short="mfi",
     in_kumactl=True,
     order=800,

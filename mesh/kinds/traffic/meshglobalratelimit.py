@@ -6,7 +6,7 @@ run. Envoy's own division needs the local cluster in the bootstrap, and knows on
 service is configured by a file, because xDS for it would be another API with its own authentication.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
@@ -17,7 +17,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Credential, Duration, Model, PolicyKind, Url
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import REQUESTS, HeaderName, TargetRef
 from mesh.kinds.traffic.meshratelimit import OnRateLimit, response_header_errors
 from mesh.reader import Reader
@@ -237,23 +237,11 @@ def uses_service(reader: Reader, mesh: str) -> bool:
     return any(config.service.url for config in configs)
 
 
-def service_advice(policy: Resource[MeshGlobalRateLimit], reader: Reader) -> Iterator[str]:
-    """Yield a reminder to update the rate limit service's configuration, if any policy of the mesh uses one."""
-    if uses_service(reader, policy.mesh):
-        yield (
-            "the rate limit service only enforces the rates in its configuration; "
-            f"update it with `raftmesh install rate-limits --mesh {policy.mesh}`"
-        )
-
-
 KIND = PolicyKind(
     name="MeshGlobalRateLimit",
     path="meshglobalratelimits",
     spec_type=MeshGlobalRateLimit,
     config_type=PolicyConfig,
-    arg="meshglobalratelimit",
-    singular="Mesh Global Rate Limit",
-    plural="Mesh Global Rate Limits",
     short="mgrl",
     from_is_rules=True,
     order=1180,

@@ -9,7 +9,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Credential, Duration, Int32, IntOrString, Model, PolicyKind, Url
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import PLAIN_HTTP, HeaderKeyValue, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -141,11 +141,7 @@ class MeshHealthCheck(Model):
 def validate(resource: Resource[MeshHealthCheck], reader: Reader) -> Errors:
     spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
-    for index, outlet in enumerate(spec.to):
-        yield from policy_checks.target_ref(
-            outlet.target_ref, f"spec.to[{index}].targetRef", policy_checks.DESTINATIONS
-        )
-        yield from _config(outlet.default, f"spec.to[{index}].default")
+    yield from policy_checks.targeted(spec.to, "to", policy_checks.DESTINATIONS, _config)
 
 
 def _config(config: PolicyConfig, path: str) -> Errors:
@@ -192,9 +188,6 @@ KIND = PolicyKind(
     spec_type=MeshHealthCheck,
     config_type=PolicyConfig,
     configures_clusters=True,
-    arg="meshhealthcheck",
-    singular="Mesh Health Check",
-    plural="Mesh Health Checks",
     short="mhc",
     in_kumactl=True,
     order=1200,

@@ -8,8 +8,8 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats import regexes
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Credential, Model, PolicyKind, Port, Url, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.base import Credential, Model, NonEmpty, PolicyKind, Port, Url, default
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import (
     REQUESTS,
     BackendRef,
@@ -20,7 +20,6 @@ from mesh.kinds.policy_structs import (
 from mesh.reader import Reader
 from mesh.resource import Resource
 
-NonEmpty = Annotated[str, Meta(min_length=1)]
 Hostname = Annotated[
     str,
     Meta(
@@ -431,9 +430,6 @@ KIND = PolicyKind(
     spec_type=MeshHTTPRoute,
     selectors=("hostnames",),
     config_type=PolicyConfig,
-    arg="meshhttproute",
-    singular="Mesh HTTP Route",
-    plural="Mesh HTTP Routes",
     short="mhttpr",
     in_kumactl=True,
     order=100,

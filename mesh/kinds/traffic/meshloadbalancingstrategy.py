@@ -8,13 +8,11 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import Count, Duration, IntOrString, Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.base import Count, Duration, IntOrString, Model, NonEmpty, PolicyKind
+from mesh.kinds.checks import Errors, set_fields
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
-
-NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class Named(Model):
@@ -276,12 +274,12 @@ def validate(resource: Resource[MeshLoadBalancingStrategy], reader: Reader) -> E
     for index, outlet in enumerate(spec.to):
         path = f"spec.to[{index}]"
         yield from _to_ref(outlet, top, f"{path}.targetRef")
-        yield from _config(outlet.default, outlet.target_ref, top, f"{path}.default")
+        yield from _config(outlet.default, outlet.target_ref, f"{path}.default")
 
 
 def _to_ref(outlet: To, top: str, path: str) -> Errors:
     ref = outlet.target_ref
-    if top == "MeshGateway" and outlet.default.load_balancer is not None and ref.kind not in _GATEWAY_TO:
+    if top == "MeshGateway" and outlet.default.load_balancer is not None and ref.kind != "Mesh":
         text = f"value '{top}' is not supported, only Mesh is allowed if loadBalancer is set"
         yield FieldError(f"{path}.kind", text)
         return
@@ -291,10 +289,7 @@ def _to_ref(outlet: To, top: str, path: str) -> Errors:
     )
 
 
-_GATEWAY_TO = ("Mesh",)
-
-
-def _config(config: PolicyConfig, ref: TargetRef, top: str, path: str) -> Errors:
+def _config(config: PolicyConfig, ref: TargetRef, path: str) -> Errors:
     if ref.kind == "MeshHTTPRoute":
         if config.load_balancer is not None:
             yield FieldError(f"{path}.loadBalancer", _ROUTE_REASON)
@@ -378,21 +373,11 @@ def _balancer(balancer: LoadBalancer, path: str, has_root: bool) -> Errors:
         yield from _hash_policies(config.hash_policies, at)
 
 
-_HASHED_BY = {
-    "Header": ("header", "header"),
-    "Cookie": ("cookie", "cookie"),
-    "Connection": ("connection", "connection"),
-    "SourceIP": ("connection", "connection"),
-    "QueryParameter": ("query_parameter", "queryParameter"),
-    "FilterState": ("filter_state", "filterState"),
-}
-
-
 def _hash_policies(policies: Sequence[HashPolicy], path: str) -> Errors:
     for index, policy in enumerate(policies):
-        attribute, name = _HASHED_BY[policy.type]
+        name = "connection" if policy.type == "SourceIP" else policy.type[0].lower() + policy.type[1:]
         at = f"{path}[{index}].{name}"
-        if getattr(policy, attribute) is None:
+        if name not in set_fields(policy):
             yield FieldError(at, policy_checks.DEFINED)
         elif policy.cookie and policy.cookie.path is not None and not policy.cookie.path.startswith("/"):
             yield FieldError(f"{at}.path", "must be an absolute path")
@@ -426,10 +411,6 @@ KIND = PolicyKind(
     initial_names=("zz-least-request",),
     config_type=PolicyConfig,
     configures_clusters=True,
-    arg="meshloadbalancingstrategy",
-    arg_aliases=("meshloadbalancingstrategies",),
-    singular="Mesh Load Balancing Strategy",
-    plural="Mesh Load Balancing Strategies",
     short="mlbs",
     in_kumactl=True,
     decides_paths=True,

@@ -10,7 +10,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import checks, policy_checks
 from mesh.kinds.base import Int32, Model, PolicyKind, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -148,9 +148,6 @@ KIND = PolicyKind(
     spec_type=MeshPassthrough,
     selectors=("appendMatch",),
     config_type=PolicyConfig,
-    arg="meshpassthrough",
-    singular="Mesh Passthrough",
-    plural="Mesh Passthroughs",
     short="mp",
     in_kumactl=True,
     order=500,

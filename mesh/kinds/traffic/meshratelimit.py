@@ -7,10 +7,10 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Count, Duration, Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_limits import RATE_INTERVAL_MIN_NS
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import BYTES, REQUESTS, Match, TargetRef
 from mesh.kinds.traffic.meshhealthcheck import HeadersToAdd
+from mesh.limits import RATE_INTERVAL_MIN_NS
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -123,10 +123,6 @@ class MeshRateLimit(Model):
     rules: tuple[Rule, ...] = ()
 
 
-_GATEWAY_FROM = (
-    "must not be defined when the scope includes a Gateway, select only proxyType Sidecar or select only "
-    "gateways and use spec.to"
-)
 _GATEWAY_RULES = (
     "must not be defined if spec.targetRef includes gateways, as the whole mesh does; "
     "select sidecars with kind: Dataplane, or use spec.to for gateways"
@@ -143,15 +139,11 @@ def validate(resource: Resource[MeshRateLimit], reader: Reader) -> Errors:
     if spec.to and not gateways:
         yield FieldError("spec.to", policy_checks.TO_NEEDS_GATEWAY)
     if spec.from_ and gateways:
-        yield FieldError("spec.from", _GATEWAY_FROM)
+        yield FieldError("spec.from", policy_checks.FROM_AT_GATEWAY)
     if spec.rules and gateways:
         yield FieldError("spec.rules", _GATEWAY_RULES)
-    for index, inlet in enumerate(spec.from_):
-        yield from policy_checks.target_ref(inlet.target_ref, f"spec.from[{index}].targetRef", ("Mesh",))
-        yield from _config(inlet.default, f"spec.from[{index}].default")
-    for index, outlet in enumerate(spec.to):
-        yield from policy_checks.target_ref(outlet.target_ref, f"spec.to[{index}].targetRef", ("Mesh",))
-        yield from _config(outlet.default, f"spec.to[{index}].default")
+    yield from policy_checks.targeted(spec.from_, "from", ("Mesh",), _config)
+    yield from policy_checks.targeted(spec.to, "to", ("Mesh",), _config)
     for index, rule in enumerate(spec.rules):
         path = f"spec.rules[{index}]"
         yield from policy_checks.matches(rule.matches, path)
@@ -229,9 +221,6 @@ KIND = PolicyKind(
     path="meshratelimits",
     spec_type=MeshRateLimit,
     config_type=PolicyConfig,
-    arg="meshratelimit",
-    singular="Mesh Rate Limit",
-    plural="Mesh Rate Limits",
     short="mrl",
     in_kumactl=True,
     from_is_rules=True,

@@ -9,7 +9,7 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Count, Duration, Int32, Model, PolicyKind, Tags, default
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import BYTES, PLAIN_HTTP, HeaderMatch, HeaderName, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -185,10 +185,7 @@ def validate(resource: Resource[MeshRetry], reader: Reader) -> Errors:
     spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource, "MeshHTTPRoute"))
-    if top in ("MeshGateway", "MeshHTTPRoute"):
-        kinds: tuple[str, ...] = ("Mesh", "MeshExternalService")
-    else:
-        kinds = (*policy_checks.DESTINATIONS, "MeshHTTPRoute")
+    kinds = policy_checks.call_targets(top)
     for index, outlet in enumerate(spec.to):
         yield from policy_checks.target_ref(outlet.target_ref, f"spec.to[{index}].targetRef", kinds)
         yield from _config(outlet.default, f"spec.to[{index}].default.conf")
@@ -206,16 +203,12 @@ def _config(config: PolicyConfig, path: str) -> Errors:
     if config.http is not None:
         yield from _http(config.http, f"{path}.http")
     if config.grpc is not None:
-        yield from _request(config.grpc, f"{path}.grpc", config.grpc == Grpc())
+        yield from _request(config.grpc, f"{path}.grpc")
 
 
-def _request(config: Http | Grpc, path: str, empty: bool) -> Errors:
-    """Check the settings that HTTP and gRPC retries share.
-
-    Args:
-        empty: Whether the section has no field set, which is an error.
-    """
-    if empty:
+def _request(config: Http | Grpc, path: str) -> Errors:
+    """Check the settings that HTTP and gRPC retries share."""
+    if config in (Http(), Grpc()):
         yield FieldError(path, policy_checks.NOT_EMPTY)
     yield from policy_checks.non_negative_duration(config.per_try_timeout, f"{path}.perTryTimeout")
     if config.back_off is not None:
@@ -235,7 +228,7 @@ def _request(config: Http | Grpc, path: str, empty: bool) -> Errors:
 
 
 def _http(http: Http, path: str) -> Errors:
-    yield from _request(http, path, http == Http())
+    yield from _request(http, path)
     for index, item in enumerate(http.retry_on or ()):
         if item not in HTTP_RETRY_ON:
             yield FieldError(f"{path}.retryOn[{index}]", f"unknown item '{item}'")
@@ -275,10 +268,6 @@ KIND = PolicyKind(
     initial_names=("mesh-retry-all",),
     selectors=("retryOn", "retriableRequestHeaders", "retriableResponseHeaders"),
     config_type=PolicyConfig,
-    arg="meshretry",
-    arg_aliases=("meshretries",),
-    singular="Mesh Retry",
-    plural="Mesh Retries",
     short="mr",
     in_kumactl=True,
     order=1400,

@@ -8,7 +8,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors
 from mesh.kinds.policy_structs import BYTES, REQUESTS, BackendRef, TargetRef
 from mesh.kinds.traffic.meshhttproute import backend_refs
 from mesh.reader import Reader
@@ -76,9 +76,6 @@ KIND = PolicyKind(
     path="meshtcproutes",
     spec_type=MeshTCPRoute,
     config_type=PolicyConfig,
-    arg="meshtcproute",
-    singular="Mesh TCP Route",
-    plural="Mesh TCP Routes",
     short="mtcpr",
     in_kumactl=True,
     order=200,

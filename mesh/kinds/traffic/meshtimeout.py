@@ -1,11 +1,13 @@
 """MeshTimeout: timeouts of connections, requests and streams."""
 
+from functools import partial
+
 import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
 from mesh.kinds.base import Duration, Model, PolicyKind
-from mesh.kinds.policy_checks import Errors
+from mesh.kinds.checks import Errors, set_fields
 from mesh.kinds.policy_structs import REQUESTS, Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -102,13 +104,6 @@ class MeshTimeout(Model):
     rules: tuple[Rule, ...] = ()
 
 
-_HTTP_FIELDS = {
-    "request_timeout": "requestTimeout",
-    "stream_idle_timeout": "streamIdleTimeout",
-    "max_stream_duration": "maxStreamDuration",
-    "max_connection_duration": "maxConnectionDuration",
-    "request_headers_timeout": "requestHeadersTimeout",
-}
 _ROUTE_REASON = "can't be specified when top-level TargetRef is referencing MeshHTTPRoute"
 
 
@@ -120,27 +115,15 @@ def validate(resource: Resource[MeshTimeout], reader: Reader) -> Errors:
     yield from policy_checks.lists(spec)
     if spec.from_ and top in ("MeshGateway", "MeshHTTPRoute"):
         yield FieldError("spec.from", policy_checks.NOT_DEFINED)
-    for index, inlet in enumerate(spec.from_):
-        path = f"spec.from[{index}]"
-        yield from policy_checks.target_ref(inlet.target_ref, f"{path}.targetRef", ("Mesh",))
-        yield from _config(inlet.default, f"{path}.default")
-    for index, outlet in enumerate(spec.to):
-        path = f"spec.to[{index}]"
-        yield from policy_checks.target_ref(outlet.target_ref, f"{path}.targetRef", _to_kinds(top))
-        yield from _config(outlet.default, f"{path}.default", on_route=top == "MeshHTTPRoute")
+    check = partial(_config, on_route=top == "MeshHTTPRoute")
+    yield from policy_checks.targeted(spec.from_, "from", ("Mesh",), _config)
+    yield from policy_checks.targeted(spec.to, "to", policy_checks.call_targets(top), check)
     for index, rule in enumerate(spec.rules):
         path = f"spec.rules[{index}]"
         yield from policy_checks.matches(rule.matches, path)
-        yield from _config(rule.default, f"{path}.default", on_route=top == "MeshHTTPRoute")
+        yield from check(rule.default, f"{path}.default")
         if policy_checks.by_identity(rule.matches):
             yield from _identity(rule.default, f"{path}.default")
-
-
-def _to_kinds(top: str) -> tuple[str, ...]:
-    """Return the kinds that a `to` entry may target, given the kind of the top-level targetRef."""
-    if top in ("MeshGateway", "MeshHTTPRoute"):
-        return ("Mesh", "MeshExternalService")
-    return (*policy_checks.DESTINATIONS, "MeshHTTPRoute")
 
 
 def _config(config: PolicyConfig, path: str, *, on_route: bool = False) -> Errors:
@@ -170,10 +153,10 @@ def _connection_fields(config: PolicyConfig) -> list[str]:
 
 
 def _http(http: Http, path: str) -> Errors:
-    if all(getattr(http, name) is None for name in _HTTP_FIELDS):
+    if http == Http():
         yield FieldError(path, "at least one timeout in this section should be configured")
-    for name, shown in _HTTP_FIELDS.items():
-        yield from policy_checks.non_negative_duration(getattr(http, name), f"{path}.{shown}")
+    for name, timeout in set_fields(http).items():
+        yield from policy_checks.non_negative_duration(timeout, f"{path}.{name}")
 
 
 def _identity(config: PolicyConfig, path: str) -> Errors:
@@ -191,9 +174,6 @@ KIND = PolicyKind(
     spec_type=MeshTimeout,
     initial_names=("mesh-timeout-all", "mesh-timeout-to-all", "mesh-gateways-timeout-all"),
     config_type=PolicyConfig,
-    arg="meshtimeout",
-    singular="Mesh Timeout",
-    plural="Mesh Timeouts",
     short="mt",
     in_kumactl=True,
     from_is_rules=True,

@@ -8,7 +8,7 @@ inbound, outbound or route. They name policies by their Kuma resource identifier
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from mesh.kinds.mesh import MESH
+from mesh.kinds.mesh import services_mode
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.naming import parse_kri
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_of
@@ -70,7 +70,7 @@ def gateway_rules_document(reader: Reader, gateway: Resource, *, shadow: bool = 
 
 
 def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> Json:
-    exclusive = meshservices_exclusive(reader, proxy.meta.mesh)
+    exclusive = services_mode(reader, proxy.meta.mesh) == "Exclusive"
     rules: list[Json] = []
     http_matches: dict[str, Any] = {}
     steps = Steps()
@@ -91,12 +91,6 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
             http_matches |= _http_matches(to_resources, to_tags)
     matches = [{"hash": key, "match": http_matches[key]} for key in sorted(http_matches)]
     return {"resource": meta_json(resource), "httpMatches": matches, "rules": rules}
-
-
-def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
-    """Return whether a mesh only uses MeshServices, so that it has no outbound rules for tag-based services."""
-    stored = MESH.get(reader, "", mesh)
-    return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
 def too_many(matched: MatchedPolicies, error: TooManySubsets) -> TooManySubsets:

@@ -14,8 +14,9 @@ counts as one value, as it does in merging.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from mesh.kinds.mesh import services_mode
 from mesh.policy.binding import PERMISSION
-from mesh.policy.inspection.documents import meshservices_exclusive, too_many
+from mesh.policy.inspection.documents import too_many
 from mesh.policy.matching.proxy import any_proxy, item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, match_proxy
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules
@@ -117,7 +118,7 @@ def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
                 (f"port {port}", merge_entries(kind, [permission.entry])) for permission in rules.rules
             )
             continue
-        for match, rule in rules.matched():
+        for match, rule in rules.matched:
             clients = ", ".join(
                 f"{name} {matcher.get('value')}" for name, matcher in match.items() if matcher
             )
@@ -136,7 +137,7 @@ def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
 
 def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> Scoped:
     """Yield each outbound rule of one policy kind, with a description of its destinations."""
-    by_tags = [] if meshservices_exclusive(reader, mesh) else _by_tags(reader, kind, policies)
+    by_tags = [] if services_mode(reader, mesh) == "Exclusive" else _by_tags(reader, kind, policies)
     yield from ((f"to {_words(tag_rule.subset)}", tag_rule.rule) for tag_rule in by_tags)
     general = [tag_rule.rule.configs for tag_rule in by_tags if not tag_rule.subset]
     for rule in outbound_rules(reader, kind, mesh, policies):

@@ -21,8 +21,9 @@ from mesh.policy.matching.proxy import item_of
 from mesh.policy.metadata import Meta, Origin, Role, with_section
 from mesh.policy.producers import in_own_namespace
 from mesh.policy.values import Item, TargetRef
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey, section_of
+from mesh.wording import pairs_of
 
 REAL_KINDS = frozenset({"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"})
 
@@ -96,7 +97,7 @@ def may_be_tag(ref: TargetRef) -> bool:
 
 def describe_ref(ref: TargetRef) -> str:
     """Format a reference for a message, such as `MeshService 'backend'` or `Dataplane with labels app=web`."""
-    labels = ", ".join(f"{key}={value}" for key, value in (ref.get("labels") or {}).items())
+    labels = pairs_of(ref.get("labels") or {})
     return f"{ref['kind']} " + (f"with labels {labels}" if labels else repr(ref.get("name")))
 
 
@@ -114,9 +115,7 @@ def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[Resour
     keys = [ResourceKey(*backend.meta.key) for backend in resolve_backend(reader, proxy, ref, proxy.zone)]
     if keys or ref.get("labels"):
         return keys
-    namesakes = filter(
-        None, (reader.get(*key) for key in reader.lookup("by_display_name", kind, proxy.mesh, name))
-    )
+    namesakes = indexed(reader, "by_display_name", kind, proxy.mesh, name)
     copies = [copy for copy in namesakes if _is_in_scope(item_of(copy).meta, proxy, namespace)]
     copies.sort(key=lambda copy: (copy.name != name, copy.created_ms, copy.name))
     return [copy.key for copy in copies[:1]]

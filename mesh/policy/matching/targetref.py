@@ -16,9 +16,10 @@ from mesh.policy.matching.proxy import Endpoint, Proxy, has_tags, item_of, proxy
 from mesh.policy.metadata import Meta, Role, kri
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import Item, TargetRef, target_of
-from mesh.reader import Reader
+from mesh.reader import Reader, indexed
 from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, Resource, selectable_labels
+from mesh.wording import pairs_of
 from mesh.work import spend
 
 
@@ -44,7 +45,7 @@ class Selection(NamedTuple):
     @property
     def reason(self) -> str:
         """The reason why the policy does not apply; empty if it does."""
-        shown = [_pairs(part) if isinstance(part, Mapping) else part for part in self.detail]
+        shown = [pairs_of(part) if isinstance(part, Mapping) else part for part in self.detail]
         return self.template.format(*shown)
 
 
@@ -289,9 +290,7 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
     """
     stored = reader.get("MeshHTTPRoute", policy.mesh, name)
     candidates = [stored] if stored is not None else []
-    for key in reader.lookup("by_display_name", "MeshHTTPRoute", policy.mesh, name):
-        if (copy := reader.get(*key)) is not None:
-            candidates.append(copy)
+    candidates += indexed(reader, "by_display_name", "MeshHTTPRoute", policy.mesh, name)
     candidates.sort(key=lambda resource: resource.namespace != policy.namespace)
     routes = (item_of(candidate) for candidate in candidates)
     return next((route for route in routes if is_referenced(policy, name, route.meta)), None)
@@ -311,7 +310,3 @@ def is_referenced(by: Meta, name: str, resource: Meta) -> bool:
         # Likewise, any namespace could attract the policies of other namespaces.
         return False
     return name in (resource.name, resource.display_name) and len(zones) <= 1
-
-
-def _pairs(pairs: Mapping[str, str]) -> str:
-    return ", ".join(f"{key}={value}" for key, value in pairs.items())

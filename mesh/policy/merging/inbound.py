@@ -56,16 +56,13 @@ class InboundRules:
         entries = [rule.entry for rule in self.rules if rule.match is None]
         return merge_entries(self.kind, entries) if entries else None
 
-    def matched(self) -> list[tuple[Match, Rule]]:
-        """Return each client match with its merged rule, in the order in which the matches must be tried.
-
-        Rules with equal matches are merged by precedence, on top of the catch-all config.
-        """
-        return self._matched
-
     @cached_property
-    def _matched(self) -> list[tuple[Match, Rule]]:
-        """The result of `matched`, which is cached because a zone egress needs it for each of its server names."""
+    def matched(self) -> list[tuple[Match, Rule]]:
+        """Each client match with its merged rule, in the order in which the matches must be tried.
+
+        Rules with equal matches are merged by precedence, on top of the catch-all config. The result is cached because
+        a zone egress needs it for each of its server names.
+        """
         base = self.catch_all()
         groups: dict[str, list[InboundRule]] = {}
         for rule in self.rules:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from cp.auth.open_access import grants, is_loopback, summary
+from cp.auth.open_access import grants, summary
 from cp.membership.secret import read_keys
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.server_tls import read_certificates
@@ -16,10 +16,14 @@ from cp.runtime.settings.loader import check as setting_errors
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
 from mesh.formats.settings import SettingsError
+from mesh.records import STRICT_PROFILE
+from mesh.view import View
+from mesh.wording import some_of
 from observe.diagnosis.certificate_files import certificate_files
 from observe.diagnosis.expirations import of_file
 from observe.diagnosis.inputs import Host, replica_check
 from raftmesh_api.problems import Severity
+from raftmesh_api.transport.urls import is_loopback
 
 EXPIRES_NOW_S = 7 * 86_400
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes
@@ -44,7 +48,9 @@ def check_settings(host: Host) -> Iterator[Diagnostic]:
 @analyzer("open access", needs=Needs.HOST)
 def check_open_access(host: Host) -> Iterator[Diagnostic]:
     """Report the access that clients get without credentials."""
-    open_grants = list(grants(host.config, host.view))
+    # Until a cluster's security profile is known, `auto` stands for that of a new cluster.
+    view = host.view if len(host.view) else View.of([STRICT_PROFILE.resource(True)])
+    open_grants = list(grants(host.config, view))
     text = summary(open_grants).removeprefix("open access: ")
     yield replica_check(
         "open access", "warning" if any(grant.is_risky for grant in open_grants) else "info", text
@@ -66,7 +72,7 @@ def check_loopback_admin(host: Host) -> Iterator[Diagnostic]:
     ]
     text = "apiServer.authn.localhostIsAdmin is true"
     if here:
-        names = ", ".join(here[:3]) + (f" and {len(here) - 3} more" if len(here) > 3 else "")
+        names = some_of(here, 3)
         text = f"URGENT: {text}, and this host runs {names}: a client of a proxy can become the administrator"
     remedy = "set it to false: raftmesh detects the local token; for other clients see `raftmesh docs security/tokens`"
     yield replica_check("localhost", "warning", f"{text}; {remedy}")

@@ -11,11 +11,12 @@ from mesh.analysis.registry import Category, Needs, analyzer
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.documents.ownership import SOURCE_KIND
 from mesh.kinds.base import required
+from mesh.kinds.common import ports_of
 from mesh.kinds.mesh import MESH, Mesh, restricts_outbound
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.policy.fallbacks import CIRCUIT_BREAKER
 from mesh.proxies.coverage import has_mtls
-from mesh.proxies.layout import DESTINATION_KINDS, ports_of
+from mesh.proxies.layout import DESTINATION_KINDS
 from mesh.resource import INITIAL_IDENTITY, Resource
 from mesh.view import View
 from observe.diagnosis.inputs import ClusterState

@@ -16,16 +16,15 @@ from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.reconnections import HoldReason, held_proxies
 from cp.rollouts.mtls_rollout import waiting_messages
 from cp.runtime.settings.security_profile import is_strict
-from cp.runtime.view.cluster_version import target_of, upgrade_blockers
+from cp.runtime.view.cluster_version import target_of, unfinished_zone, upgrade_blockers, zones_below
 from cp.runtime.view.unreadable import REMEDY, describe_unreadable
-from kds.rules.receiver import parse_version
 from mesh.admission import sizes
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.registry import Needs, analyzer
-from mesh.analysis.status.pending_precedence import pending_policies
+from mesh.analysis.status.pending_precedence import pending_warnings
+from mesh.analysis.upgrade_order import LAST_STEPS, newer_proxies_warning
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
-from mesh.proxies.capabilities import own_release_of
 from mesh.proxies.insights import PROXIES, recorded_metadata
 from mesh.records import ISSUED_TOKEN
 from mesh.registry import KINDS
@@ -129,16 +128,12 @@ def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
     unreadable = replica.unreadable
     current, target = cluster_version(replica.view), target_of(status)
     if current < target:
-        before = "".join(f"{blocker}; " for blocker in upgrade_blockers(status))
+        zones = map(unfinished_zone, zones_below(replica.config, replica.view, target))
+        before = "".join(f"{blocker}; " for blocker in (*upgrade_blockers(status), *zones))
         text = f"the upgrade is not finished, so the features of cluster version {target} are off; {before}"
-        yield replica_check(
-            "upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`"
-        )
-        for policy in pending_policies(replica.view):
-            text = f"{policy} will begin to count when the upgrade is finished: an initial policy still overrides it"
-            yield replica_check(
-                "upgrade", "warning", f"{text}; if you do not want its settings, delete it first"
-            )
+        yield replica_check("upgrade", "warning", f"{text}after the replicas, {LAST_STEPS}")
+        for warning in pending_warnings(replica.view, is_global=replica.config.mode == "global"):
+            yield replica_check("upgrade", "warning", warning)
     if unreadable:
         yield replica_check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
 
@@ -146,26 +141,14 @@ def check_upgrade(replica: Replica) -> Iterator[Diagnostic]:
 @analyzer("upgrade", needs=Needs.REPLICA)
 def check_proxy_releases(replica: Replica) -> Iterator[Diagnostic]:
     """Report the connected proxies whose runner is of a newer release than a replica."""
-    members = [member for member in replica.status.members if parse_version(member.release)]
     # Zones and their proxies are upgraded before Global, which serves none of them.
-    if replica.config.mode == "global" or not members:
+    if replica.config.mode == "global":
         return
-    # A proxy may move to any replica.
-    oldest = min(members, key=lambda member: parse_version(member.release))
-    release = parse_version(oldest.release)[:2]
-    newer = [
-        insight.name
-        for kind in PROXIES
-        for insight in replica.view.list(kind)
-        if is_open(newest(insight)) and own_release_of(recorded_metadata(insight)) > release
-    ]
-    if newer:
-        text = (
-            f"{oldest.id} runs raftmesh {oldest.release}, which is older than the runner of {some_of(newer)}"
-        )
-        harm = "a proxy's TCP ports are drained whenever it moves between an old and a new replica"
-        remedy = "upgrade all replicas before any further proxy: `raftmesh docs howto/upgrade`"
-        yield replica_check("upgrade", "warning", f"{text}; {harm}; {remedy}")
+    releases = {member.id: member.release for member in replica.status.members}
+    insights = (insight for kind in PROXIES for insight in replica.view.list(kind))
+    proxies = ((insight.name, recorded_metadata(insight)) for insight in insights if is_open(newest(insight)))
+    if warning := newer_proxies_warning(releases, proxies):
+        yield replica_check("upgrade", "warning", warning)
 
 
 @analyzer("clock", needs=Needs.REPLICA)

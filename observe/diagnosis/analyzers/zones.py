@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from cp.runtime.settings.schema import Config
+from cp.runtime.view.cluster_version import unfinished_zone, zone_version, zones_below
 from cp.services.host_addresses import LOOKUP_S_MAX
 from cp.zones.links import known_links, why_waiting
 from kds.budget import EXCEEDED
@@ -13,6 +14,7 @@ from kds.rules.sharing import list_withheld
 from mesh.analysis.diagnostic import Diagnostic, about, diagnostic
 from mesh.analysis.proxy_state import untrusted_zones
 from mesh.analysis.registry import Needs, analyzer
+from mesh.features import Feature, cluster_version
 from mesh.proxies.host_addresses import advertised_names, ip_of
 from mesh.proxies.ingress_addresses import address_conflicts
 from mesh.reader import Reader
@@ -106,8 +108,10 @@ def check_zone_operation(replica: Replica) -> Iterator[Diagnostic]:
 
 @analyzer("upgrade", needs=Needs.REPLICA)
 def check_zone_releases(replica: Replica) -> Iterator[Diagnostic]:
-    """Report the zones of an older release than Global or of an unsupported Kuma, and a Global that is too old."""
+    """Report the zones that are older than Global or run an unsupported Kuma, and a Global that is too old."""
     is_global = replica.config.mode == "global"
+    current = cluster_version(replica.view)
+    behind = zones_below(replica.config, replica.view, current)
     for link in known_links(replica.config, replica.view):
         release = parse_version(link.peer_version)[:2]
         # The link has never connected, or the peer is a development build.
@@ -126,6 +130,15 @@ def check_zone_releases(replica: Replica) -> Iterator[Diagnostic]:
             yield replica_check(
                 "upgrade", "error", f"{runs}, whose link raftmesh {version()} refuses; {remedy}"
             )
+        elif link in behind:
+            lacking = (
+                feature.title for feature in Feature if zone_version(link) < feature.version <= current
+            )
+            harm = (
+                f"Until then, it may ignore these features, also in Global's policies: {'; '.join(lacking)}"
+            )
+            text = f"Global is at cluster version {current}, but {unfinished_zone(link)}. {harm}"
+            yield replica_check("upgrade", "warning", text)
         elif is_global and release < parse_version(version())[:2]:
             text = f"{runs}, which is older than Global's {version()}, so Global's next release may refuse it"
             yield replica_check("upgrade", "warning", f"{text}; {remedy}")

@@ -15,7 +15,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from observe.diagnosis.calls.blame import PROPAGATION_S
-from observe.diagnosis.calls.evidence import Call, Evidence, ProbableCause, Rates, call_of
+from observe.diagnosis.calls.evidence import Call, Evidence, ProbableCause, Rates, call_of, per_diagnosis
 from observe.traffic.edges import INBOUND, Edge, Source, Values
 from observe.traffic.failures import Reason
 from observe.traffic.history.episodes import Episode
@@ -96,12 +96,10 @@ def fails_for_it(evidence: Evidence, caller: Source, cancelled: float) -> bool:
     return 0 < failed * EXPLAINED_SHARE <= cancelled <= failed / EXPLAINED_SHARE
 
 
+@per_diagnosis
 def _received(evidence: Evidence) -> dict[_Caller, tuple[float, float]]:
-    def add_up() -> dict[_Caller, tuple[float, float]]:
-        others = (entry for entry in evidence.other_edges.items() if entry[0][1].kind == INBOUND)
-        return _failures_by_caller(chain(evidence.traffic.inbounds(), others))
-
-    return evidence.once("received", add_up)
+    others = (entry for entry in evidence.other_edges.items() if entry[0][1].kind == INBOUND)
+    return _failures_by_caller(chain(evidence.traffic.inbounds(), others))
 
 
 def _affected_rate(effect: ProbableCause) -> float:
@@ -164,16 +162,13 @@ def _was_tolerated(evidence: Evidence, cause: ProbableCause, call: Call, effect:
     return upstream is not None and upstream.worse_by < worked_at
 
 
+@per_diagnosis
 def _newest_episodes(evidence: Evidence) -> dict[Call, Episode]:
     """Map each call to its open episode (a period of bad calls) that got worse most recently."""
-
-    def collect() -> dict[Call, Episode]:
-        episodes: dict[Call, list[Episode]] = defaultdict(list)
-        for edge, values in evidence.traffic.outbounds():
-            episodes[call_of(edge)] += (episode for episode in values.episodes if not episode.ended)
-        return {call: max(own, key=attrgetter("worse_by")) for call, own in episodes.items() if own}
-
-    return evidence.once("newest episodes", collect)
+    episodes: dict[Call, list[Episode]] = defaultdict(list)
+    for edge, values in evidence.traffic.outbounds():
+        episodes[call_of(edge)] += (episode for episode in values.episodes if not episode.ended)
+    return {call: max(own, key=attrgetter("worse_by")) for call, own in episodes.items() if own}
 
 
 def _passing_on(evidence: Evidence) -> dict[_Caller, bool]:

@@ -4,10 +4,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 
-from msgspec.structs import replace
-
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.services import service_name
+from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.evidence import (
     Evidence,
     ProbableCause,
@@ -104,9 +103,7 @@ def fold(evidence: Evidence, candidates: Sequence[ProbableCause]) -> list[Probab
         if root is not candidate:
             root.absorb(candidate)
             if problem.code == "removal-held" and _HELD not in root.problem.detail:
-                root.problem = replace(
-                    root.problem, detail="; ".join(filter(None, (root.problem.detail, _HELD)))
-                )
+                root.problem = with_detail(root.problem, _HELD)
         elif not (is_explained and problem.code in _ABOUT_REFERENCES):
             roots.append(candidate)
     return roots

@@ -2,7 +2,6 @@
 
 import copy
 import dataclasses
-import difflib
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,8 +14,9 @@ from msgspec.structs import replace
 from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.proxies import ProxySummary
 from mesh.analysis.topology import Topology
+from mesh.errors import closest
 from mesh.policy.inspection.provenance import Callee, applies_to_port, mesh_wide_values, sections_of
-from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.policy.matching.proxy import item_of, proxy_in, proxy_of
 from mesh.policy.matching.targetref import consider, matched
 from mesh.policy.merging.subset import TooManySubsets
 from mesh.resource import Resource, ResourceKey
@@ -360,7 +360,34 @@ class Evidence:
         )
 
     def resource(self, proxy: ProxySummary) -> Resource:
-        return self.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][0]
+        return self.topology.sources[proxy.key][0]
+
+    def declaration(self, service: ServiceSummary | None) -> Resource | None:
+        """Return the resource that declares a service; None if only tags do."""
+        return (
+            self.view.get(service.type, service.mesh, service.resource) if service and service.type else None
+        )
+
+    def services_in(self, mesh: str, name: str, zone: str) -> list[ServiceSummary]:
+        """Return the services with a name in one zone."""
+        return [service for service in self.services(mesh, name) if service.zone == zone]
+
+    def gateway_of(self, source: Source) -> Resource | None:
+        """Return the MeshGateway that configures the connected proxies of a service, or None."""
+        for dataplane in self.callers(source)[:1]:
+            if meta := proxy_in(self.view, dataplane).gateway_meta:
+                return self.view.get(*meta.key)
+        return None
+
+    @cached_property
+    def last_gateway_calls(self) -> Mapping[Source, float]:
+        """The Unix time of each gateway's last call to any service."""
+        last_calls: dict[Source, float] = {}
+        for callers in self.traffic.last_calls.values():
+            for source, called_at in callers.items():
+                if source.kind == "Gateway":
+                    last_calls[source] = max(last_calls.get(source, 0.0), called_at)
+        return last_calls
 
     def callers(self, source: Source) -> Sequence[Resource]:
         """Return the Dataplanes of the calling service whose proxies are connected."""
@@ -413,11 +440,7 @@ class Evidence:
         return next(self._matching(kind, target.mesh, path, values), None)
 
     def _callee(self, target: Target) -> Callee:
-        service = self.service(target)
-        is_resource = service is not None and service.resource and target.kind != TAGGED
-        resource = (
-            self.view.get(service.type, service.mesh, service.resource) if service and is_resource else None
-        )
+        resource = None if target.kind == TAGGED else self.declaration(self.service(target))
         return Callee(target.name, resource, target.port)
 
     def inbound_setting(
@@ -476,6 +499,22 @@ class Evidence:
         )
 
 
+def per_diagnosis[T](compute: Callable[[Evidence], T]) -> Callable[[Evidence], T]:
+    """Decorate a function so that it runs once in each diagnosis."""
+    return lambda evidence: evidence.once(compute, lambda: compute(evidence))
+
+
+def per_destination[*Ts, T](
+    compute: Callable[[Evidence, Edge, *Ts], T],
+) -> Callable[[Evidence, Edge, *Ts], T]:
+    """Decorate a function of an edge, so that all callers of a destination share its result in a diagnosis."""
+
+    def cached(evidence: Evidence, edge: Edge, *arguments: *Ts) -> T:
+        return evidence.once((compute, edge[1], arguments), lambda: compute(evidence, edge, *arguments))
+
+    return cached
+
+
 def of_resources(*keys: ResourceKey) -> Suspects:
     """Return a filter that selects all changes to these resources."""
     wanted = set(keys)
@@ -529,7 +568,5 @@ def named(policy: Resource) -> str:
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
     """Return "; did you mean NAME?" with the most similar other name, or ""."""
-    close = difflib.get_close_matches(
-        name[:200], [other for other in known if other != name], n=1, cutoff=0.65
-    )
-    return f"; did you mean {close[0]}?" if close else ""
+    similar = closest(name, known)
+    return f"; did you mean {similar}?" if similar else ""

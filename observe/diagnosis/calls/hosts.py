@@ -177,9 +177,8 @@ def _at_servers(evidence: Evidence, effect: ProbableCause, hosts: Sequence[_Host
     if not hosts or (problem.service and not problem.instances and problem.code in _UNDELIVERED):
         return hosts
     affected = set(problem.instances)
-    for service in () if affected else evidence.services(problem.mesh, problem.service):
-        if service.zone == problem.zone:
-            affected.update(map(name_in_zone, evidence.dataplanes(service)))
+    for service in () if affected else evidence.services_in(problem.mesh, problem.service, problem.zone):
+        affected.update(map(name_in_zone, evidence.dataplanes(service)))
     if not affected <= {host.cause.problem.instances[0] for host in hosts}:
         return []
     return [host for host in hosts if host.cause.problem.instances[0] in affected]

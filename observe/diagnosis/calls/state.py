@@ -106,16 +106,7 @@ def _may_be_for_other_zones(evidence: Evidence, problem: Diagnostic) -> bool:
 
 def _is_retired(evidence: Evidence, problem: Diagnostic) -> bool:
     """Return whether a problem's MeshService awaits deletion or is left from a canary, and no outbound names it."""
-    services = (
-        namesake
-        for namesake in evidence.services(problem.mesh, problem.name)
-        if namesake.zone == problem.zone
-    )
-    resources = (
-        evidence.view.get(namesake.type, namesake.mesh, namesake.resource)
-        for namesake in services
-        if namesake.type
-    )
+    resources = map(evidence.declaration, evidence.services_in(problem.mesh, problem.name, problem.zone))
     # The outbound is probably for a MeshMultiZoneService of the same name, if there is one.
     is_multizone = any(
         service.role == "multizone" for service in evidence.services(problem.mesh, problem.name)
@@ -146,19 +137,13 @@ def _not_starting(evidence: Evidence) -> Iterator[ProbableCause]:
             continue
         if is_proxyless(resource.labels) and not proxy.ports:
             continue  # gRPC asks for its first listener when the application dials a name
-        with contextlib.suppress(ValueError):  # the insights of other zones are not validated
-            if (
-                evidence.traffic.now + evidence.age_s - datetime.fromisoformat(proxy.since).timestamp()
-                > START_S
-            ):
-                message, service = (
-                    "has not accepted its listeners since it connected",
-                    next(iter(evidence.services_of(key)), ""),
-                )
-                problem = diagnostic(
-                    "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
-                )
-                yield ProbableCause(replace(problem, since=proxy.since), is_counted=False)
+        if 0 < since_s(proxy) < evidence.traffic.now + evidence.age_s - START_S:
+            message = "has not accepted its listeners since it connected"
+            service = next(iter(evidence.services_of(key)), "")
+            problem = diagnostic(
+                "proxy-not-starting", (*key, proxy.zone), message, "", service, (name_in_zone(resource),)
+            )
+            yield ProbableCause(replace(problem, since=proxy.since), is_counted=False)
 
 
 def _unknown_names(evidence: Evidence) -> Iterator[ProbableCause]:
@@ -205,7 +190,7 @@ def _of_proxy(evidence: Evidence, code: str, proxy: ProxySummary) -> Suspects:
 
 def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
     """Return a filter for the changes that may have taken these proxies out of service."""
-    has_left = {evidence.resource(proxy).key: proxy.status == "offline" and proxy.since for proxy in proxies}
+    has_left = {proxy.key: proxy.status == "offline" and proxy.since for proxy in proxies}
     # A proxy's joining cannot explain why it has disconnected.
     return IndexedSuspects(
         list(has_left),
@@ -214,14 +199,7 @@ def _of_down(evidence: Evidence, proxies: Sequence[ProxySummary]) -> Suspects:
 
 
 def _without_endpoints(evidence: Evidence, problem: Diagnostic) -> ProbableCause:
-    service = next(
-        (
-            namesake
-            for namesake in evidence.services(problem.mesh, problem.name)
-            if namesake.zone == problem.zone
-        ),
-        None,
-    )
+    service = next(iter(evidence.services_in(problem.mesh, problem.name, problem.zone)), None)
     instances = evidence.instances(service)
     names = {instance.name: name_in_zone(evidence.resource(instance)) for instance in instances}
     states = {
@@ -264,7 +242,7 @@ def _of_stopped_applications(evidence: Evidence, problem: Diagnostic) -> Probabl
 
 def _if_cut_off(evidence: Evidence, problem: Diagnostic, proxies: Sequence[ProxySummary]) -> Diagnostic:
     """Add to a problem that its proxies may still be running, if all disconnected without deregistering."""
-    insights = [evidence.topology.sources[evidence.resource(proxy).key][1] for proxy in proxies]
+    insights = [evidence.topology.sources[proxy.key][1] for proxy in proxies]
     is_lost = all(proxy.status == "offline" and proxy.since for proxy in proxies)
     if not proxies or not is_lost or any(insight and has_deregistered(insight) for insight in insights):
         return problem
@@ -309,7 +287,7 @@ def _mostly_succeeds(values: Values) -> bool:
 
 def _has_just_left(evidence: Evidence, proxy: ProxySummary) -> bool:
     """Return whether a sidecar is draining, has just stopped gracefully, or may be reconnecting to another replica."""
-    insight = evidence.topology.sources[ResourceKey(proxy.type, proxy.mesh, proxy.name)][1]
+    insight = evidence.topology.sources[proxy.key][1]
     if proxy.role != "sidecar" or insight is None:
         return False
     if proxy.status != "offline":
@@ -371,7 +349,7 @@ def _ingresses_down(evidence: Evidence) -> Iterator[ProbableCause]:
 
 def _has_ceased(evidence: Evidence, proxy: ProxySummary) -> bool:
     """Return whether a proxy has reported its traffic since it connected, but its next report is overdue."""
-    heard = evidence.traffic.reporting.get((proxy.type, proxy.mesh, proxy.name))
+    heard = evidence.traffic.reporting.get(proxy.key)
     return heard is not None and since_s(proxy) < heard.heard_at and heard.due < evidence.traffic.now
 
 

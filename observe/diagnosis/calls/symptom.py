@@ -19,7 +19,7 @@ from observe.diagnosis.calls.evidence import (
     of_service,
     service_name,
 )
-from observe.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target, Values
+from observe.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Edge, Source, Target, Values
 from observe.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason, describe
 from observe.traffic.names import Names
 from raftmesh_api.topology import ServiceSummary
@@ -40,6 +40,10 @@ class Symptom:
     target: Target
     values: Values
     failure: Failure
+
+    @property
+    def edge(self) -> Edge:
+        return self.source, self.target
 
     @cached_property
     def service(self) -> ServiceSummary | None:
@@ -62,7 +66,7 @@ class Symptom:
             return ""
         if not service.type:
             return f"{service.name}.mesh"
-        resource = self.evidence.view.get(service.type, service.mesh, service.resource)
+        resource = self.evidence.declaration(service)
         addresses = resource.status.addresses if resource and resource.status else ()
         return addresses[0].hostname if addresses else ""
 

@@ -16,7 +16,8 @@ from mesh.analysis.context import AnalysisContext
 from mesh.analysis.runner import DataplaneResults, Findings, analyze_dataplane
 from mesh.analysis.status.population import shape_of
 from mesh.kinds.base import required
-from mesh.proxies.layout import destinations_of, ports_of
+from mesh.kinds.common import ports_of
+from mesh.proxies.layout import destinations_of
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.engine.derivation import Context, derivation

@@ -334,18 +334,8 @@ class Collector:
             reporter.source = self.source_of(key)
         start, missing = reporter.cover(seconds, now)
         self.lost += missing
-        return (
-            reporter,
-            Reader(
-                proxy,
-                reporter.source,
-                self.zone,
-                partial(self._target, proxy),
-                self._names.host_name,
-                self._names.limits_connections,
-            ),
-            start,
-        )
+        reader = Reader(proxy, reporter.source, self.zone, partial(self._target, proxy), self._names)
+        return reporter, reader, start
 
     def _end(self, reporter: Reporter, start: float, sums: Sums, *, is_capped: bool) -> None:
         now = reporter.spans[-1][1]

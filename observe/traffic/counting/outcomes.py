@@ -119,10 +119,7 @@ class Outcome(NamedTuple):
 
     def without_places(self) -> Outcome:
         """Return a copy without the failure's instance, version and addresses, which change with each deployment."""
-        if self.failure is None:
-            return self
-        peer = self.failure.peer if self.failure.peer.startswith("spiffe:") else ""
-        return self._replace(failure=self.failure._replace(instance="", address="", version="", peer=peer))
+        return self._replace(failure=self.failure and self.failure.without_places())
 
     def signal(self) -> Signal | None:
         """Return its symptom; None for a plain success, and for a drain, which is over at once."""

@@ -28,15 +28,9 @@ def add_rates(by_row: dict[int, Values], sums: Sums, factor: float) -> None:
         if requested is not None:
             edge.requested = added_up([*edge.requested, (requested, rate)])
         for values in wanted:
-            if outcome.counts:
-                _count(values, outcome, rate)
-            if outcome.is_empty:
-                values.empty_rate += rate
-            if outcome.failure is not None:
-                shares = getattr(values, outcome.shares)
-                shares.append((outcome.failure, rate))
-                if len(shares) > limits.SHARES_MAX:
-                    crowded[id(values)] = values
+            _count(values, outcome, rate)
+            if outcome.failure is not None and len(getattr(values, outcome.shares)) > limits.SHARES_MAX:
+                crowded[id(values)] = values
             if count > LANE:
                 known = latencies.get(id(values))
                 latencies[id(values)] = values, count if known is None else known[1] + count
@@ -52,13 +46,7 @@ def rates_of(counts: Mapping[Outcome, int], duration_s: float) -> Values:
     """Return the rates of some counts, without shares by version, instance or caller."""
     values = Values(0.0, 0.0, duration_s=duration_s)
     for outcome, count in counts.items():
-        rate = (count & LANE) / duration_s
-        if outcome.counts:
-            _count(values, outcome, rate)
-        if outcome.is_empty:
-            values.empty_rate += rate
-        if outcome.failure is not None:
-            getattr(values, outcome.shares).append((outcome.failure, rate))
+        _count(values, outcome, (count & LANE) / duration_s)
     _set_latencies(values, sum(counts.values()), 1 / duration_s)
     return values
 
@@ -74,6 +62,12 @@ def _share(edge: Values, shares: dict[str, Values], name: str) -> Values:
 
 
 def _count(values: Values, outcome: Outcome, rate: float) -> None:
+    if outcome.is_empty:
+        values.empty_rate += rate
+    if outcome.failure is not None:
+        getattr(values, outcome.shares).append((outcome.failure, rate))
+    if not outcome.counts:
+        return
     values.rate += rate
     values.retried_rate += outcome.retried * rate
     if outcome.shares == FAILURES:
@@ -89,12 +83,5 @@ def _limited(shares: Shares) -> Shares:
     if len(shares) <= limits.SHARES_MAX:
         return shares
     shares = added_up(shares)
-    others = [
-        (failure._replace(instance="", address="", version=""), rate)
-        for failure, rate in shares[limits.SHARES_MAX :]
-    ]
-    others = added_up(
-        (failure if failure.peer.startswith("spiffe:") else failure._replace(peer=""), rate)
-        for failure, rate in others
-    )
+    others = added_up((failure.without_places(), rate) for failure, rate in shares[limits.SHARES_MAX :])
     return shares[: limits.SHARES_MAX] + others

@@ -15,7 +15,7 @@ from observe.traffic.counting import outcomes
 from observe.traffic.counting.outcomes import ATTEMPTS, FAILURES, Logged, Outcome
 from observe.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED, Source, Target
 from observe.traffic.failures import CALLER, DESTINATION, ZONE_PROXY, Failure, Reason
-from observe.traffic.names import inbound_at, version_of
+from observe.traffic.names import NamesCache, inbound_at, version_of
 from xds import demand_requests
 from xds.envoy.messages import traffic_stats as sides
 from xds.envoy.resources.redirection.direct_access import address_in, listener_name
@@ -73,16 +73,13 @@ class Reader(NamedTuple):
         service: The proxy's calling service; None for a zone proxy.
         target: Returns the destination for a mesh, a cluster and an endpoint's zone. The mesh is "" for a proxy that
             all meshes share.
-        host_name: Returns the host name by which this proxy reaches a destination; "" if it has addresses for it.
-        limits_connections: Returns whether a MeshRateLimit limits the connections to a proxy.
     """
 
     proxy: Resource
     service: Source | None
     zone: str
     target: Callable[[str, str, str], Target | None]
-    host_name: Callable[[Resource, Target], str]
-    limits_connections: Callable[[Resource], bool]
+    names: NamesCache
 
     def keys(self, name: bytes) -> list[Key] | None:
         """Return the series for which a statistic counts; None if its destination is not in the view."""
@@ -137,7 +134,7 @@ class Reader(NamedTuple):
             return False
         flags = logged.split(";")[2]
         # Envoy logs a gate's refusal of a connection exactly like that of a rate limit.
-        is_closed = flags == "URX" and not self.limits_connections(self.proxy)
+        is_closed = flags == "URX" and not self.names.limits_connections(self.proxy)
         return is_closed or (flags == "UH" and bool(networking.roles))
 
     def direct_keys(self, address: str, port: int) -> list[Key] | None:
@@ -250,7 +247,7 @@ class Reader(NamedTuple):
         blocked = (Reason.UNKNOWN_DESTINATION, Reason.NO_LISTENER, Reason.NO_ROUTE)
         if target.kind == PASSTHROUGH and failure.reason in blocked:
             return failure._replace(reason=Reason.PASSTHROUGH_BLOCKED)
-        if failure.reason == Reason.NO_ENDPOINTS and (host := self.host_name(self.proxy, target)):
+        if failure.reason == Reason.NO_ENDPOINTS and (host := self.names.host_name(self.proxy, target)):
             return failure._replace(reason=Reason.NAME_NOT_RESOLVED, address=host)
         return failure
 

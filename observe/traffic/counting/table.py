@@ -52,12 +52,11 @@ class Table:
         shifted_at: By destination name, when the counts of an edge to it last changed significantly (shifts.py).
     """
 
-    def __init__(self, edges_max: int = limits.EDGES_MAX) -> None:
+    def __init__(self) -> None:
         self.added = self.dropped = 0
         self.histories = Histories()
         self.plaintext = Sightings()
         self.shifted_at: dict[str, float] = {}
-        self._edges_max = edges_max
         self._rows: dict[Source, dict[Target, int]] = {}
         self._targets: dict[Target, Target] = {}  # so that equal ones are one object
         self._free: list[int] = []
@@ -77,12 +76,7 @@ class Table:
 
     def __len__(self) -> int:
         """The number of edges."""
-        return self.size - len(self._free)
-
-    @property
-    def size(self) -> int:
-        """The number of rows, with those that are free."""
-        return len(self._last)
+        return len(self._last) - len(self._free)
 
     def edges(self, seen_after: float = 0.0) -> Iterator[tuple[Source, Target, int]]:
         """Yield the source, target and row of each edge that was seen after a Unix time."""
@@ -245,7 +239,7 @@ class Table:
             source: [self._last[row] for row in rows.values()] for source, rows in self._rows.items()
         }
         table_until = _expired_until(
-            [at for times in last_calls.values() for at in times], self._edges_max, now
+            [at for times in last_calls.values() for at in times], limits.EDGES_MAX, now
         )
         until = {
             source: max(table_until, _expired_until(times, limits.EDGES_PER_SOURCE_MAX, now))
@@ -414,11 +408,11 @@ class Table:
         if (row := rows.get(target)) is not None:
             self._first[row] = min(self._first[row], first)
             return row
-        if len(self) >= self._edges_max or len(rows) >= limits.EDGES_PER_SOURCE_MAX:
+        if len(self) >= limits.EDGES_MAX or len(rows) >= limits.EDGES_PER_SOURCE_MAX:
             self.dropped += 1
             self._dropped_at = max(self._dropped_at, last)
             return None
-        row = self._free.pop() if self._free else self.size
+        row = self._free.pop() if self._free else len(self._last)
         times = (
             self._first,
             self._last,

@@ -214,8 +214,10 @@ def _check_cluster(
         others, of_others = replicas.examine_others(answered, must_serve=waits)
         results += of_others
         results += replicas.compare([*answered.values(), *others])
-    if answered and part is None:
-        newest = max(answered, key=lambda responder: answered[responder].status.applied_index)
+    newest = max(answered, key=lambda responder: answered[responder].status.applied_index, default=None)
+    if newest and not may_be_stopped:
+        results += replicas.check_proxy_releases(newest, answered[newest])
+    if newest and part is None:
         try:
             listed = problems.of_meshes(newest, mesh)
             # A replica also reports a disconnected zone, for `doctor replicas`.

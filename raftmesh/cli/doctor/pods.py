@@ -1,5 +1,6 @@
 """Why pods on Kubernetes have no sidecar."""
 
+from mesh.wording import some_of
 from raftmesh.cli.doctor import proxies
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
@@ -40,7 +41,7 @@ def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
             f"namespace {namespace}",
             "sidecars",
             "error" if pods[0].state == "blocked" else "warning",
-            f"{_names(pods)}: {message}",
+            f"{some_of([pod.name for pod in pods], NAMES_SHOWN_MAX)}: {message}",
         )
         for (namespace, message), pods in groups.items()
     ]
@@ -54,8 +55,3 @@ def of_cluster(client: Client, mesh: str) -> list[CheckResult]:
             CheckResult("pods", "sidecars", "warning", f"{more} more are not shown; fix the others first")
         )
     return rows
-
-
-def _names(pods: list[PodSidecar]) -> str:
-    more = f" and {len(pods) - NAMES_SHOWN_MAX} more" if pods[NAMES_SHOWN_MAX:] else ""
-    return ", ".join(pod.name for pod in pods[:NAMES_SHOWN_MAX]) + more

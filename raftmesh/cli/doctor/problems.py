@@ -8,7 +8,7 @@ from mesh.analysis.diagnostic import Diagnostic
 from mesh.analysis.service_names import find_service
 from mesh.errors import closest
 from mesh.kinds.proxies.pods import readable_name
-from mesh.wording import terminated
+from mesh.wording import some_of, terminated
 from raftmesh.cli.doctor.results import CheckResult, Status
 from raftmesh.cli.figures import describe_figures, format_rate, graph_of
 from raftmesh.cli.output import pluralize
@@ -59,8 +59,7 @@ def _lines(problem: Diagnostic, now: str) -> Iterator[str]:
     summary = headline(problem)
     yield terminated(summary)
     if unnamed := [name for name in problem.instances if name not in summary]:
-        more = f" and {len(unnamed) - INSTANCES_SHOWN_MAX} more" if len(unnamed) > INSTANCES_SHOWN_MAX else ""
-        yield f"Instances: {', '.join(unnamed[:INSTANCES_SHOWN_MAX])}{more}."
+        yield f"Instances: {some_of(unnamed, INSTANCES_SHOWN_MAX)}."
     if calls := problem.calls:
         more = f"; and {len(calls) - CALLS_SHOWN_MAX} more" if len(calls) > CALLS_SHOWN_MAX else ""
         yield f"Calls: {'; '.join(_call(call, now) for call in calls[:CALLS_SHOWN_MAX])}{more}."

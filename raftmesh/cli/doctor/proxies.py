@@ -28,7 +28,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     topology = client.request(GET_TOPOLOGY)
     own = (kind, mesh, name)
     diagnosis = client.problems(mesh=mesh, instance=name)
-    results = [row for row in rows_of(diagnosis) if row.name != "proxy-offline"]
+    results = [_for_proxy(row) for row in rows_of(diagnosis) if row.name != "proxy-offline"]
     if not any(row.name.startswith(("token-expir", "proxy-refused")) for row in results):
         results += _token(client, where, own)
     proxy = next((candidate for candidate in topology.proxies if _key(candidate) == own), None)
@@ -59,6 +59,11 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str) -> list[CheckResul
     if proxy.role == "gateway":
         results += _listener_certificates(client, where, proxy)
     return results
+
+
+def _for_proxy(row: CheckResult) -> CheckResult:
+    """Make a mesh without permissions a warning: every new mesh begins like that, and its proxies are healthy."""
+    return row._replace(status="warning") if (row.name, row.status) == ("traffic-denied", "error") else row
 
 
 def _listener_certificates(client: Client, where: str, proxy: ProxyState) -> Iterator[CheckResult]:

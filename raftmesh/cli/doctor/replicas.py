@@ -7,8 +7,10 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from mesh.analysis.upgrade_order import newer_proxies_warning
 from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.inspection.outdated import proxy_insights
 from raftmesh.client.client import Client
 from raftmesh_api.cluster import (
     GET_CHECKS,
@@ -18,6 +20,7 @@ from raftmesh_api.cluster import (
     ClusterStatus,
     ReplicaChecks,
 )
+from raftstore import build
 
 CLOCK_DIFFERENCE_MAX_S = 2.0
 CLUSTER = "cluster"
@@ -49,7 +52,7 @@ def examine(client: Client) -> Replica:
             # The user may still see the problems of a mesh.
             return Replica(status.id, "unknown", status, None, [_log_check(client, status.id)])
         raise
-    results = _results_of(response, before_s)
+    results = _results_of(response, status, before_s)
     if status.has_quorum:
         results.append(_log_check(client, response.id))
     return Replica(response.id, response.version, status, response.settings, results)
@@ -83,19 +86,52 @@ def examine_others(
                 results.append(CheckResult(member.id, "workers", "error", message))
             continue
         others.append(Replica(member.id, response.version, replace(status, id=member.id), response.settings))
-        results += _results_of(response, before_s)
+        results += _results_of(response, status, before_s)
     return others, results
 
 
-def _results_of(response: ReplicaChecks, before_s: float) -> list[CheckResult]:
+def check_proxy_releases(client: Client, replica: Replica) -> Iterator[CheckResult]:
+    """Report the proxies that are newer than a cluster of which no member is as new as this command.
+
+    A newer member reports them itself, which costs far less than listing all proxies.
+    """
+    members = replica.status.members
+    if any((member.version or 0) >= build.VERSION for member in members):
+        return
+    # The user may not check replicas; or this is Global, which is upgraded after its zones and their proxies.
+    if replica.settings is None or replica.settings.get("mode") == "global":
+        return
+    releases = {member.id: member.release or "" for member in members}
+    try:
+        if warning := newer_proxies_warning(releases, _connected_proxies(client)):
+            yield CheckResult(CLUSTER, "upgrade", "warning", warning)
+    except CommandError as error:
+        yield CheckResult(CLUSTER, "upgrade", "unknown", f"cannot read the releases of the proxies: {error}")
+
+
+def _connected_proxies(client: Client) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the name and the node metadata of each connected proxy. Raises CommandError."""
+    for proxy, insight in proxy_insights(client):
+        stream = insight["subscriptions"][-1]
+        if not stream.get("disconnectTime"):
+            yield proxy["name"], {**insight.get("metadata", {}), "version": stream.get("version")}
+
+
+def _results_of(response: ReplicaChecks, status: ClusterStatus, before_s: float) -> list[CheckResult]:
+    newest = max((member.version or 0 for member in status.members), default=0)
+    # A newer member knows more about the upgrade, and words the same findings differently.
+    is_outdated = any(
+        member.id == response.id and (member.version or 0) < newest for member in status.members
+    )
     results = [
         CheckResult(
-            CLUSTER if check.name in ("members", "backup") else response.id,
+            CLUSTER if check.name in ("members", "backup", "upgrade") else response.id,
             check.name,
             check.status,
             check.message,
         )
         for check in response.checks
+        if not (is_outdated and check.name == "upgrade")
     ]
     return [*results, clock_check(response, before_s, time.time())]
 

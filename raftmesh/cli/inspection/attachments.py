@@ -1,7 +1,6 @@
 """Print policies by attachment point, as kumactl prints the responses of Kuma's legacy inspection API.
 
-    inspect meshtimeout slow                 proxies, and where in each the policy applies
-    inspect dataplane web                    of a control plane that is too old for `_rules`
+`inspect meshtimeout slow` shows proxies, and where in each the policy applies.
 
 A sidecar has inbounds, outbounds, services and itself; a builtin gateway has listeners, with hosts, routes and
 the services behind them.
@@ -52,20 +51,3 @@ def _listeners(listeners: Sequence[Document]) -> Iterator[str]:
                 yield f"    {route['route']}:"
                 for destination in route.get("destinations") or ():
                     yield f"      service {destination.get(_SERVICE_TAG, '')}"
-
-
-def attached_text(document: Document) -> str:
-    """Return the policies of a sidecar by attachment: a block each."""
-    return "\n".join(_block(item) for item in document.get("items") or ())
-
-
-def _block(item: Document) -> str:
-    text = f"{_heading(item)}:\n"
-    for kind, policies in (item.get("matchedPolicies") or {}).items():
-        text += f"  {kind}\n" + "".join(f"    {policy['name']}\n" for policy in policies)
-    return text
-
-
-def _heading(item: Document) -> str:
-    kind, _, name = _title(item).partition(" ")
-    return f"{kind.upper()} {name}".rstrip()

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, cast
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -19,7 +19,7 @@ from mesh.registry import KINDS, Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached_text
+from raftmesh.cli.inspection.attachments import HEADING, affected_text
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
 from raftmesh.cli.inspection.outdated import OUTDATED, outdated_text
 from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
@@ -256,28 +256,14 @@ def _checked_aspect(kind: Kind, flags: InspectFlags, at: str) -> str:
 
 def _proxy(client: Client, base: str, aspect: str, flags: InspectFlags, output: str) -> str:
     if aspect == "policies":
-        document = _policies_of(client, base)
-        if output != "table":
-            return render(document, output)
-        return policies_text(document) if "rules" in document else attached_text(document)
+        rules = client.call("GET", f"{base}/_rules").body
+        return policies_text(rules) if output == "table" else render(rules, output)
     suffix = {"config": "_config", "config-dump": "xds"}.get(aspect, aspect)
     params = {"shadow": "true"} if flags.shadow else {}
     params |= {"include": flags.include} if flags.include else {}
     params |= {"include_eds": "true"} if flags.include_eds else {}
     body = client.call("GET", f"{base}/{suffix}", params=params).body
     return body if isinstance(body, str) else render(body, "json")
-
-
-def _policies_of(client: Client, base: str) -> Document:
-    """Fetch a proxy's policies from `_rules`, falling back to `policies` for older Kuma versions."""
-    try:
-        response = client.call("GET", f"{base}/_rules")
-    except CommandError as error:
-        older = client.call("GET", f"{base}/policies", missing_ok=True) if error.status == 404 else None
-        if older is None or older.status == 404:
-            raise
-        response = older
-    return cast(Document, response.body)
 
 
 # --- what is affected ---------------------------------------------------------------------

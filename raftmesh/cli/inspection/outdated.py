@@ -23,7 +23,7 @@ _COLUMNS = ("type", "mesh", "name", "status", "runner", "envoy")
 _REPLACED = "Replaced"
 _OLD_ENVOYS = (
     "\nA replaced Envoy exits when its last connection has closed. To close them now, run "
-    "`raftmesh dp drain --old-envoys` on its host.\n"
+    "`raftmesh dp drain --old-envoys` on its host, with the --work-dir of `raftmesh dp run` if it has one.\n"
 )
 
 
@@ -63,26 +63,31 @@ def _sort_key(version: str) -> tuple[int, ...]:
     return int(match[1]), int(match[2]), int(match[3]), is_final
 
 
-def _proxies(client: Client) -> Iterator[dict[str, Any]]:
-    """Yield the proxies that have ever connected, with the versions of their newest stream, and their old Envoys."""
+def proxy_insights(client: Client) -> Iterator[tuple[dict[str, Any], dict[str, Any]]]:
+    """Yield the type, mesh and name of each proxy that has ever connected, and its insight. Raises CommandError."""
     for kind, path, member in _OVERVIEWS:
         for overview in client.items(path, {}):
-            subscriptions = (overview.get(member) or {}).get("subscriptions")
-            if not subscriptions:
-                continue
-            versions = subscriptions[-1].get("version") or {}
-            is_offline = subscriptions[-1].get("disconnectTime")
-            proxy = {"type": kind, "mesh": overview.get("mesh", ""), "name": overview["name"]}
+            insight = overview.get(member) or {}
+            if insight.get("subscriptions"):
+                yield {"type": kind, "mesh": overview.get("mesh", ""), "name": overview["name"]}, insight
+
+
+def _proxies(client: Client) -> Iterator[dict[str, Any]]:
+    """Yield the proxies that have ever connected, with the versions of their newest stream, and their old Envoys."""
+    for proxy, insight in proxy_insights(client):
+        stream = insight["subscriptions"][-1]
+        versions = stream.get("version") or {}
+        is_offline = stream.get("disconnectTime")
+        yield proxy | {
+            "status": "Offline" if is_offline else "Online",
+            "runner": versions.get("kumaDp", {}).get("version", ""),
+            "envoy": versions.get("envoy", {}).get("version", ""),
+        }
+        instance = None if is_offline else stream.get("instance")
+        for old in (instance or {}).get("oldEnvoys", ()):
             yield proxy | {
-                "status": "Offline" if is_offline else "Online",
-                "runner": versions.get("kumaDp", {}).get("version", ""),
-                "envoy": versions.get("envoy", {}).get("version", ""),
+                "status": _REPLACED,
+                "runner": old.get("runner", ""),
+                "envoy": old.get("envoy", ""),
+                "connections": old.get("connections", 0),
             }
-            instance = None if is_offline else subscriptions[-1].get("instance")
-            for old in (instance or {}).get("oldEnvoys", ()):
-                yield proxy | {
-                    "status": _REPLACED,
-                    "runner": old.get("runner", ""),
-                    "envoy": old.get("envoy", ""),
-                    "connections": old.get("connections", 0),
-                }

@@ -1,6 +1,5 @@
 """`raftmesh tap`: the requests of a service's proxies, one line each as they end, or as a table by path."""
 
-import contextlib
 import json
 import math
 import sys
@@ -82,40 +81,29 @@ def tap(
     if duration_s is None:
         duration_s = BY_PATH_S if by_path else DURATION_S
     if by_path:
-        events = _events(connection.client(), f"/meshes/{mesh}/tap", params | {"byPath": "true"}, duration_s)
-        _print_paths(_last_table(events, service, count), output)
-        return
-    notices, shown = _Notices(service), 0
+        params["byPath"] = "true"
+    notices, paths, seen = _Notices(service), PathTable([]), 0
     try:
         for name, body in _events(connection.client(), f"/meshes/{mesh}/tap", params, duration_s):
             if name == "status":
                 notices.update(decode_response(body, TapStatus))
-            elif name == "request":
-                print(
-                    json.dumps(body) if output == "jsonl" else line_of(decode_response(body, TappedRequest)),
-                    flush=True,
-                )
-                if (shown := shown + 1) == count:
-                    return
-    except KeyboardInterrupt:
-        return
-    finally:
-        notices.print_dropped()
-
-
-def _last_table(events: Iterator[tuple[str, JsonMapping]], service: str, count: int) -> PathTable:
-    """Follow a tap until it ends, is interrupted or has `count` requests (0: no limit), and return its table."""
-    notices, paths = _Notices(service), PathTable([])
-    with contextlib.suppress(KeyboardInterrupt):
-        for name, body in events:
-            if name == "status":
-                notices.update(decode_response(body, TapStatus))
             elif name == "paths":
                 paths = decode_response(body, PathTable)
-            if count and sum(row.requests for row in paths.items) >= count:
+                seen = sum(row.requests for row in paths.items)
+            elif name == "request":
+                line = (
+                    json.dumps(body) if output == "jsonl" else line_of(decode_response(body, TappedRequest))
+                )
+                print(line, flush=True)
+                seen += 1
+            if count and seen >= count:
                 break
-    notices.print_dropped()
-    return paths
+    except KeyboardInterrupt:
+        pass
+    finally:
+        notices.print_dropped()
+    if by_path:
+        _print_paths(paths, output)
 
 
 def _print_paths(paths: PathTable, output: str) -> None:

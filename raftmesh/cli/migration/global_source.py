@@ -8,9 +8,9 @@ A standalone zone acts as its own Global: its meshes, secrets and keys are taken
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from mesh.documents.federation import KINDS_TO_COPY
 from mesh.documents.kubernetes import SYSTEM_NAMESPACE
@@ -22,6 +22,7 @@ from mesh.signing_secrets import KNOWN_TO_ZONE, ZONE_TOKEN_KEY
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
 from raftmesh.cli.migration.selection import key_of
+from raftmesh.cli.names import label_of
 from raftmesh.client.client import Client
 
 
@@ -75,22 +76,20 @@ class GlobalInventory:
             self.own.documents.append(document)
 
 
-def read_global(
-    client: Client, report: Callable[[str], None], *, translates: bool = False
-) -> GlobalInventory:
+def read_global(client: Client, *, translates: bool = False) -> GlobalInventory:
     """Read the source's resources and zones through its API. Raises CommandError if it is a federated zone.
 
     Args:
         translates: Also add translations of legacy policies. They are synced to the zones, and take precedence there.
     """
-    own = take_inventory(client, report, also=_sent_by_zones, translates=translates)
+    own = take_inventory(client, also=_sent_by_zones, translates=translates)
     is_alone = bool(own.config) and own.mode != "global"
     # A zone that was pointed at this Global too early is rejected by it. It has no resource from any Global, and so
     # still counts as standalone.
     if (
         is_alone
         and own.federated
-        and any(at(resource, "labels").get(ORIGIN) == "global" for resource in own.documents)
+        and any(label_of(resource, ORIGIN) == "global" for resource in own.documents)
     ):
         raise CommandError(
             "--address: the source is a zone that has a Global; give the address of that Global"
@@ -160,13 +159,9 @@ def _system_namespace(own: Inventory) -> str:
         return namespace if store.get("type") == "kubernetes" else ""
     # The configuration was denied. On Kubernetes, every resource has its display name as a label.
     is_suffixed = any(
-        _display_name(document) + f".{namespace}" == document["name"] for document in own.documents
+        label_of(document, DISPLAY_NAME) + f".{namespace}" == document["name"] for document in own.documents
     )
     return namespace if is_suffixed else ""
-
-
-def _display_name(document: Mapping[str, Any]) -> str:
-    return str((document.get("labels") or {}).get(DISPLAY_NAME, ""))
 
 
 def _as_zones_know_it(document: Document, namespace: str) -> Document:

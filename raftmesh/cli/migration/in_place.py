@@ -18,7 +18,7 @@ from mesh.resource import K8S_NAMESPACE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import ALWAYS, kept_settings
 from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
-from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, Difference, format_names
+from raftmesh.cli.migration.legacy.mesh import Difference, format_names, is_translation
 from raftmesh.cli.migration.reports import (
     INCOMPLETE,
     MigrateFlags,
@@ -30,9 +30,9 @@ from raftmesh.cli.migration.reports import (
     save_settings,
 )
 from raftmesh.cli.migration.selection import Item, Migration, key_of, plan, write
-from raftmesh.cli.output import Progress, pluralize, print_coloured
+from raftmesh.cli.output import pluralize, print_coloured
 from raftmesh.cli.resources.export import OWN_CAS
-from raftmesh.client.client import Client, reason_headers
+from raftmesh.client.client import Client
 from raftmesh.client.errors import Unreachable
 
 # Where raftmesh's pods mount Kuma's certificate. Kuma's chart names the Secret NAME-tls-cert, and all other objects
@@ -81,8 +81,7 @@ class _Installation(NamedTuple):
 def take_over_in_place(flags: MigrateFlags, source: Client, target: Client) -> Result:
     """Show where the takeover is, and its next step. Raises CommandError."""
     try:
-        with Progress() as progress:
-            inventory = _inventory(source, progress)
+        inventory = _inventory(source)
     except Unreachable as error:
         if flags.settings:
             raise
@@ -95,13 +94,13 @@ def take_over_in_place(flags: MigrateFlags, source: Client, target: Client) -> R
     )
 
 
-def _inventory(source: Client, progress: Progress) -> Inventory:
+def _inventory(source: Client) -> Inventory:
     index = source.call("GET", "/").body
     if isinstance(index, dict) and "raftmesh" in index:
         raise CommandError(
             "--address: this is raftmesh; forward the port of Kuma's Deployment, not of its Service"
         )
-    inventory = take_inventory(source, progress.show)
+    inventory = take_inventory(source)
     if inventory.config.get("environment") != "kubernetes" or inventory.mode != "zone":
         raise CommandError(
             "--in-place: the source must be a zone on Kubernetes, and --token that of its administrator; "
@@ -167,7 +166,7 @@ def _before_installing(flags: MigrateFlags, inventory: Inventory) -> Result:
     assert flags.settings
     kept = Migration(
         [
-            Item(key_of(document), "create" if _is_translation(document) else "keep")
+            Item(key_of(document), "create" if is_translation(document) else "keep")
             for document in inventory.documents
         ]
     )
@@ -197,9 +196,8 @@ def _before_the_switch(flags: MigrateFlags, inventory: Inventory, target: Client
             f"--cp-address: the target must be the zone {inventory.zone} in the namespace {kuma.namespace}; "
             "install it with the values of --settings"
         )
-    translations = list(filter(_is_translation, inventory.documents))
-    with Progress() as progress:
-        migration = plan(target, replace(inventory, documents=translations), progress.show)
+    translations = list(filter(is_translation, inventory.documents))
+    migration = plan(target, replace(inventory, documents=translations))
     migration.only_here = []
     migration.items += _compared(inventory, target, kuma.namespace)
     for line in plan_lines(inventory, migration, verbose=flags.verbose):
@@ -212,7 +210,7 @@ def _before_the_switch(flags: MigrateFlags, inventory: Inventory, target: Client
     status = INCOMPLETE if is_incomplete(inventory, migration) else 0
     if (status or migration.of("create", "update")) and not may_write(flags, inventory, migration):
         return result_of(status, migration)
-    outcome = write(target, migration, reason_headers(flags.reason or "taken over from Kuma"), lambda _: None)
+    outcome = write(target, migration, flags.reason or "taken over from Kuma")
     if outcome.failed:
         raise CommandError(f"the translations could not be written: {outcome.failed[0][1]}")
     print("raftmesh has every resource, CA and proxy of Kuma")
@@ -233,10 +231,6 @@ def _config_of(target: Client) -> Mapping[str, Any]:
     return at(config)
 
 
-def _is_translation(document: Document) -> bool:
-    return TRANSLATED_FROM in (document.get("labels") or {})
-
-
 def _compared(inventory: Inventory, target: Client, namespace: str) -> Iterator[Item]:
     """Compare Kuma's resources with the target's, and yield a plan item for each.
 
@@ -248,11 +242,11 @@ def _compared(inventory: Inventory, target: Client, namespace: str) -> Iterator[
     ) -> ResourceKey:  # Kuma keeps the copies from other control planes in its namespace
         return key_of(document)._replace(name=document["name"].removesuffix(f".{namespace}"))
 
-    there = {key(item): item for item in inventory.documents if not _is_translation(item)}
+    there = {key(item): item for item in inventory.documents if not is_translation(item)}
     for kind in KINDS.values():
         if kind.name not in inventory.kinds - inventory.denied.keys() - inventory.left.keys() - {"Zone"}:
             continue
-        here = {key(item): item for item in target.items(f"/{kind.path}") if not _is_translation(item)}
+        here = {key(item): item for item in target.items(f"/{kind.path}") if not is_translation(item)}
         for ref in sorted(
             candidate for candidate in there.keys() | here.keys() if candidate.kind == kind.name
         ):

@@ -21,6 +21,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.legacy.mesh import Difference, format_names
 from raftmesh.cli.migration.legacy.translation import translate
 from raftmesh.cli.migration.source_counts import Counts, ServedKind, count_resources, list_total
+from raftmesh.cli.output import Progress
 from raftmesh.client.client import Client, items_in_all_meshes
 from raftmesh.client.errors import Unreachable
 
@@ -71,7 +72,6 @@ class Inventory:
 
 def take_inventory(
     client: Client,
-    report: Callable[[str], None],
     also: Callable[[str], bool] = lambda kind: False,
     *,
     translates: bool = True,
@@ -79,13 +79,12 @@ def take_inventory(
     """Read all resources of the source. Raises CommandError if it cannot be read completely.
 
     Args:
-        report: Receives progress messages.
         also: Selects the computed kinds to include.
         translates: Whether to add translations of legacy policies.
     """
     inventory = _identified(client)
     try:
-        documents = _read(client, inventory, also, report)
+        documents = _read(client, inventory, also)
     except Unreachable:
         raise
     except CommandError as error:
@@ -115,15 +114,14 @@ def _with_version(document: Document, inventory: Inventory) -> Document:
     return document | {"compatibility": version}
 
 
-def _read(
-    client: Client, inventory: Inventory, also: Callable[[str], bool], report: Callable[[str], None]
-) -> list[Document]:
+def _read(client: Client, inventory: Inventory, also: Callable[[str], bool]) -> list[Document]:
     """Return the resources to copy, and record the other kinds in the inventory."""
     served = _served(client)
     inventory.kinds = {kind.name for kind in served}
     known = [kind for kind in served if kind.name in KINDS or kind.name in REMOVED]
     copied = [kind for kind in known if also(kind.name) or not _is_computed(kind.name)]
-    lists = _complete_lists(client, inventory, copied, report)
+    with Progress() as progress:
+        lists = _complete_lists(client, inventory, copied, progress)
     meshes = [str(mesh["name"]) for mesh in lists.get("Mesh", ())]
     for kind in served:
         with _recording_denial(inventory, kind):
@@ -136,7 +134,7 @@ def _read(
 
 
 def _complete_lists(
-    client: Client, inventory: Inventory, kinds: Sequence[ServedKind], report: Callable[[str], None]
+    client: Client, inventory: Inventory, kinds: Sequence[ServedKind], progress: Progress
 ) -> dict[str, list[Document]]:
     """Read the resources of each kind, until no list has fewer than the source counts.
 
@@ -147,7 +145,7 @@ def _complete_lists(
     lists: dict[str, list[Document]] = {}
     while True:
         for kind in kinds:
-            report(f"reading {kind.path} ({sum(map(len, lists.values()))} resources so far)")
+            progress.show(f"reading {kind.path} ({sum(map(len, lists.values()))} resources so far)")
             with _recording_denial(inventory, kind):
                 lists[kind.name] = [dict(item) for item in items_in_all_meshes(client, kind)]
         kinds = [kind for kind in kinds if kind.name not in inventory.denied]

@@ -4,7 +4,7 @@ What the API returns takes precedence. The labels are those that the API would r
 name as the display name.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mesh.documents.kubernetes import SECRET_TYPES, from_kubernetes
@@ -27,22 +27,13 @@ def add_manifests(inventory: GlobalInventory, files: Sequence[str]) -> None:
         for documents in (inventory.own.documents, *inventory.copies.values())
         for document in documents
     }
-    for manifest in _items(read(files, None)):
+    for manifest in read(files, None):
         if manifest.get("kind") == "ConfigMap" and at(manifest, "metadata").get("name") == CLUSTER_ID.name:
             inventory.cluster_id = inventory.cluster_id or str(at(manifest, "data").get("config", ""))
         document = _document(manifest)
         if document is not None and key_of(document) not in known:
             inventory.add(document)
             inventory.own.denied.pop(document["type"], None)
-
-
-def _items(manifests: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
-    """Yield the manifests, expanding Kubernetes List objects into their items."""
-    for manifest in manifests:
-        items = manifest.get("items") if str(manifest.get("kind", "")).endswith("List") else None
-        yield from (
-            (item for item in items if isinstance(item, dict)) if isinstance(items, list) else (manifest,)
-        )
 
 
 def _document(manifest: Mapping[str, Any]) -> Document | None:

@@ -30,7 +30,8 @@ from raftmesh.cli.migration.reports import (
     settings_of,
 )
 from raftmesh.cli.migration.selection import plan, write
-from raftmesh.cli.output import Progress, narration, print_coloured, show
+from raftmesh.cli.names import qualified_name
+from raftmesh.cli.output import narration, print_coloured, show
 from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.contexts import ControlPlane, address_of
@@ -57,6 +58,7 @@ def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
         raise CommandError("--output-dir: requires --global --back")
     if not flags.take_over and (flags.follow or flags.back or flags.manifests or flags.translate):
         raise CommandError("--follow, --back, --manifests, --translate: require --global")
+    reason_headers(flags.reason)
     source = Client(
         ControlPlane("source", addresses, flags.ca_cert_file, flags.skip_verify, token=flags.token)
     )
@@ -68,20 +70,18 @@ def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
 
 
 def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
-    with Progress() as progress:
-        inventory = take_inventory(source, progress.show)
-        present = settings_of(target, inventory)
-        migration = plan(target, inventory, progress.show)
-        deletions = superfluous_policies(target, inventory)
+    inventory = take_inventory(source)
+    present = settings_of(target, inventory)
+    migration = plan(target, inventory)
+    deletions = superfluous_policies(target, inventory)
     inventory.differences += _zone_differences(inventory, present)
     migration.only_here = [key for key in migration.only_here if key not in deletions]
+    migration.replaced = [key for key in migration.replaced if key not in deletions]
     print(f"plan: from {inventory.product} ({inventory.mode}) at {source.addresses[0]}")
     for line in plan_lines(inventory, migration, verbose=flags.verbose):
         print_coloured(line)
     for key in deletions:
-        print_coloured(
-            f"delete {key.kind} {key.mesh}/{key.name}: a default policy that the source does not have"
-        )
+        print_coloured(f"delete {qualified_name(*key)}: a default policy that the source does not have")
     for line in settings_lines(inventory, present, flags.settings):
         print(line)
     writes = migration.of("create", "update")
@@ -93,8 +93,7 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
     if deletions:
         target.transact([Delete(*key) for key in deletions], reason=reason, check_s=0)
-    with Progress() as progress:
-        outcome = write(target, migration, reason_headers(reason), progress.show)
+    outcome = write(target, migration, reason)
     for line in report_lines(inventory, migration, outcome):
         print(line)
     if outcome.failed or outcome.differing:

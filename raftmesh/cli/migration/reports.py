@@ -19,8 +19,9 @@ from mesh.view import View
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import kept_settings, what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
-from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, format_names
+from raftmesh.cli.migration.legacy.mesh import TRANSLATED_FROM, format_names, is_translation
 from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
+from raftmesh.cli.names import qualified_name
 from raftmesh.cli.output import confirm_write, pluralize, render
 from raftmesh.cli.parameters import FILE, PATH, flag
 from raftmesh.cli.resources.export import USER_KEYS
@@ -203,17 +204,19 @@ def plan_lines(inventory: Inventory, migration: Migration, *, verbose: bool) -> 
     """Yield the plan as text: the counts, the changes, and the resources that are not copied, with reasons."""
     yield from _counts(migration)
     for item in migration.of("update"):
-        yield f"update {_name(item)}"
+        yield f"update {qualified_name(*item.key)}"
         yield from (f"    {of_document(msgspec.to_builtins(change))}" for change in item.changes)
     for item in migration.of("create", "keep") if verbose else ():
-        yield f"{item.action} {_name(item)}"
+        yield f"{item.action} {qualified_name(*item.key)}"
     if inventory.mode == "global" and not inventory.is_taken_over:
         yield "the zones of the source cannot move here after this; add --global to take them over"
     yield from _left(inventory, migration)
+    for key in migration.replaced:
+        yield f"delete {qualified_name(*key)}: the target's default, which gives way to the copied mesh"
     if migration.only_here:
         yield (
             "only in the target, kept and in force: "
-            f"{format_names([_name(Item(key, 'keep')) for key in migration.only_here])}"
+            f"{format_names([qualified_name(*key) for key in migration.only_here])}"
         )
     if any(item.key.name.startswith(USER_KEYS) for item in migration.of("create", "update")):
         yield "the signing keys of user tokens are written last; they may invalidate this cluster's user tokens"
@@ -231,7 +234,7 @@ def _beginning_to_count(migration: Migration) -> list[str]:
     """Return the source's own policies that lose to an initial one there. Translations leave such fields out."""
     kinds = ("Mesh", *initial_kinds())
     items = (item for item in migration.of("create", "update", "keep") if item.key.kind in kinds)
-    resources = (decode(item.operation["resource"]) for item in items if item.operation)
+    resources = (decode(item.operation.resource) for item in items if item.operation)
     # A view without a cluster version ranks policies as Kuma does.
     return pending_policies(View.of(each for each in resources if TRANSLATED_FROM not in each.labels))
 
@@ -248,11 +251,15 @@ def _left(inventory: Inventory, migration: Migration) -> Iterator[str]:
     for policy in _beginning_to_count(migration) if inventory.is_kuma else ():
         yield f"differs: {policy}: in Kuma, an initial policy overrides it; here, it counts"
     for item in migration.of("create", "update", "keep"):
-        yield from (f"warning: {_name(item)}: {text}" for text in item.warnings if is_about_service(text))
+        yield from (
+            f"warning: {qualified_name(*item.key)}: {text}"
+            for text in item.warnings
+            if is_about_service(text)
+        )
     for reason, items in _by_reason(migration.of("skip")):
-        yield f"not copied: {format_names([_name(item) for item in items])}: {reason}"
+        yield f"not copied: {format_names([qualified_name(*item.key) for item in items])}: {reason}"
     for item in migration.of("refuse"):
-        yield f"cannot be copied: {_name(item)}: {item.reason}"
+        yield f"cannot be copied: {qualified_name(*item.key)}: {item.reason}"
     for kind, (count, reason) in sorted(inventory.left.items()):
         if count:
             yield f"{'not copied' if reason == COMPUTED else 'cannot be copied'}: {count} {kind}: {reason}"
@@ -267,18 +274,9 @@ def _by_reason(items: Iterable[Item]) -> Iterator[tuple[str, list[Item]]]:
     yield from reasons.items()
 
 
-def _name(item: Item) -> str:
-    key = item.key
-    return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
-
-
 def breaking_changes(inventory: Inventory, migration: Migration) -> int:
     """Return how many differences would make requests fail or escape a policy, including refused translations."""
-    translations = {
-        key_of(document)
-        for document in inventory.documents
-        if TRANSLATED_FROM in (document.get("labels") or {})
-    }
+    translations = {key_of(document) for document in inventory.documents if is_translation(document)}
     refused = sum(item.key in translations for item in migration.of("refuse"))
     return refused + sum(difference.effect == "breaks" for difference in inventory.differences)
 

@@ -24,6 +24,7 @@ from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.manifests import add_manifests
 from raftmesh.cli.migration.reports import INCOMPLETE, MigrateFlags, Result, plan_entry
 from raftmesh.cli.migration.selection import key_of
+from raftmesh.cli.names import qualified_name
 from raftmesh.cli.output import Progress, confirm_write, pluralize, print_coloured
 from raftmesh.cli.resources.export import in_order
 from raftmesh.client.client import Client, path_of
@@ -48,20 +49,19 @@ class Change(NamedTuple):
 
 def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     """Show what differs, and write what is confirmed to the source."""
-    with Progress() as progress:
-        inventory = read_global(source, progress.show)
-        if inventory.is_alone:
-            raise CommandError("--back: the source must be a global control plane")
-        if flags.manifests:
-            add_manifests(inventory, flags.manifests)
-        changes = list(changes_of(inventory, _own(target, inventory, progress)))
+    inventory = read_global(source)
+    if inventory.is_alone:
+        raise CommandError("--back: the source must be a global control plane")
+    if flags.manifests:
+        add_manifests(inventory, flags.manifests)
+    changes = list(changes_of(inventory, _own(target, inventory)))
     if denied := sorted({"Secret", "GlobalSecret"} & inventory.own.denied.keys()):
         raise CommandError(
             f"--token: the source denies access to {' and '.join(denied)}, so zones that return could lose keys and "
             "CAs; use the token of an administrator, or --manifests"
         )
     for change in changes:
-        print_coloured(f"{change.action} {_name(change)} at the source")
+        print_coloured(f"{change.action} {qualified_name(*change.key)} at the source")
     plan = [plan_entry(change.action, change.key) for change in changes]
     if inventory.namespace and changes:
         return Result(_for_kubectl(inventory, changes, flags.output_dir), plan)
@@ -113,37 +113,33 @@ def _differing(source: Client, target: Client, written: Sequence[Change]) -> lis
     Kuma 3.0 drops fields such as a Mesh's `mtls`. The source also adds default policies to a new mesh; these are
     corrected first.
     """
-    with Progress() as progress:
-        changes = _changes(source, target, progress)
-        new_meshes = {
-            done.key.name for done in written if done.key.kind == "Mesh" and done.action == "create"
-        }
-        initial = [change for change in changes if change.key.mesh in new_meshes]
-        for change in initial:
-            _write(source, change)
-        if initial:
-            changes = _changes(source, target, progress)
-    return [f"differs: the source has not stored all fields of {_name(change)}" for change in changes]
+    changes = _changes(source, target)
+    new_meshes = {done.key.name for done in written if done.key.kind == "Mesh" and done.action == "create"}
+    initial = [change for change in changes if change.key.mesh in new_meshes]
+    for change in initial:
+        _write(source, change)
+    if initial:
+        changes = _changes(source, target)
+    return [
+        f"differs: the source has not stored all fields of {qualified_name(*change.key)}"
+        for change in changes
+    ]
 
 
-def _changes(source: Client, target: Client, progress: Progress) -> list[Change]:
-    inventory = read_global(source, progress.show)
-    return list(changes_of(inventory, _own(target, inventory, progress)))
+def _changes(source: Client, target: Client) -> list[Change]:
+    inventory = read_global(source)
+    return list(changes_of(inventory, _own(target, inventory)))
 
 
-def _name(change: Change) -> str:
-    key = change.key
-    return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
-
-
-def _own(target: Client, inventory: GlobalInventory, progress: Progress) -> list[Resource]:
+def _own(target: Client, inventory: GlobalInventory) -> list[Resource]:
     """Read this Global's own resources of the kinds that the source serves, without copies from zones."""
     resources = []
-    for kind in KINDS.values():
-        if kind.name not in inventory.own.kinds or kind.name in inventory.own.denied or kind.read_only:
-            continue
-        progress.show(f"reading {kind.path} here")
-        resources += [decode(document) for document in target.items(f"/{kind.path}")]
+    with Progress() as progress:
+        for kind in KINDS.values():
+            if kind.name not in inventory.own.kinds or kind.name in inventory.own.denied or kind.read_only:
+                continue
+            progress.show(f"reading {kind.path} here")
+            resources += [decode(document) for document in target.items(f"/{kind.path}")]
     return [
         resource
         for resource in resources

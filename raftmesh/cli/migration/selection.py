@@ -5,7 +5,7 @@ anything is written. Labels that a control plane computes are not copied: the ta
 that belong to another control plane (a zone's on Global, Global's in a zone) come by synchronisation instead.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -18,11 +18,11 @@ from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory, at
 from raftmesh.cli.migration.trust_domains import with_fixed_trust_domains
+from raftmesh.cli.output import Progress
 from raftmesh.cli.resources.export import OWN_CAS, USER_KEYS, arrange_documents, in_order
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
-from raftmesh.client.errors import decode_response
-from raftmesh_api.transactions import PLAN_TRANSACTION, FieldChange, Plan
+from raftmesh_api.transactions import FieldChange, Put
 
 type Document = dict[str, Any]
 type Action = Literal["create", "update", "keep", "skip", "refuse"]
@@ -34,14 +34,20 @@ _OUTCOMES: Mapping[str, Action] = {"created": "create", "updated": "update", "un
 
 
 class Item(NamedTuple):
-    """The action planned for one resource. `changes` are field changes, in the API's form."""
+    """The action planned for one resource.
+
+    Attributes:
+        changes: The field changes, in the API's form.
+        batch_deletes: The resources that the target deletes when it writes the batch with this resource.
+    """
 
     key: ResourceKey
     action: Action
     reason: str = ""
     changes: tuple[FieldChange, ...] = ()
-    operation: Document | None = None
+    operation: Put | None = None
     warnings: tuple[str, ...] = ()
+    batch_deletes: frozenset[tuple[str, str, str]] = frozenset()
 
 
 @dataclass
@@ -52,16 +58,18 @@ class Migration:
         items: The planned actions, in write order.
         only_here: The resources that only the target has, which stay in force: policies, and copied proxies that never
             connected. In a takeover, all resources that zones would receive.
+        replaced: Those resources of the target that give way to the copies instead, such as its initial MeshIdentity.
     """
 
     items: list[Item] = field(default_factory=list)
     only_here: list[ResourceKey] = field(default_factory=list)
+    replaced: list[ResourceKey] = field(default_factory=list)
 
     def of(self, *actions: Action) -> list[Item]:
         return [item for item in self.items if item.action in actions]
 
 
-def plan(target: Client, inventory: Inventory, report: Callable[[str], None]) -> Migration:
+def plan(target: Client, inventory: Inventory) -> Migration:
     """Plan an action for each resource, by dry runs. Raises CommandError if the target cannot do them."""
     migration = Migration()
     present = {mesh["name"]: mesh for mesh in target.items("/meshes")}
@@ -85,11 +93,14 @@ def plan(target: Client, inventory: Inventory, report: Callable[[str], None]) ->
             for resource in ordered
         )
         operations = [copy_operation(copy_document(document, present)) for document in documents]
-    meshes = [operation for operation in operations if operation["resource"]["type"] == "Mesh"]
-    for batch in batches(operations, count_max=DRY_RUN_BATCH):
-        report(f"planning {len(migration.items)} of {len(inventory.documents)}")
-        migration.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
-    migration.only_here = list(_only_here(target, inventory))
+    meshes = [operation for operation in operations if operation.resource["type"] == "Mesh"]
+    with Progress() as progress:
+        for batch in batches(operations, count_max=DRY_RUN_BATCH):
+            progress.show(f"planning {len(migration.items)} of {len(inventory.documents)}")
+            migration.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
+    deleted = {key for item in migration.items for key in item.batch_deletes}
+    for key in _only_here(target, inventory):
+        (migration.replaced if key in deleted else migration.only_here).append(key)
     return migration
 
 
@@ -164,59 +175,59 @@ def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) 
     return copy | ({"labels": labels} if labels else {})
 
 
-def copy_operation(document: Document) -> Document:
+def copy_operation(document: Document) -> Put:
     """Return the operation that copies a document, even if it is a policy that proxies cannot enforce."""
-    as_it_was = {"initialPolicies": False} if document["type"] in POLICY_KINDS else {}
-    return {"op": "put", "resource": document, **as_it_was, **_leniency(document)}
+    return Put(
+        document, initial_policies=document["type"] not in POLICY_KINDS, lenient=_needs_leniency(document)
+    )
 
 
-def takeover_operation(document: Document) -> Document:
+def takeover_operation(document: Document) -> Put:
     """Return the operation that writes a document as zones know it, without adding labels or default policies."""
     copy = {name: value for name, value in document.items() if name not in _NOT_COPIED}
-    return {"op": "put", "resource": copy, "initialPolicies": False, "addLabels": False, **_leniency(copy)}
+    return Put(copy, initial_policies=False, add_labels=False, lenient=_needs_leniency(copy))
 
 
-def _leniency(document: Document) -> Document:
-    """Return the flag with which a copy is accepted as its source accepted it, and keeps its virtual IP."""
-    return {"lenient": True} if "status" in document or may_have_mistakes(document) else {}
+def _needs_leniency(document: Document) -> bool:
+    """Return whether a copy must be `lenient` to be accepted as its source accepted it, or to keep its virtual IP."""
+    return "status" in document or may_have_mistakes(document)
 
 
 # --- dry runs -------------------------------------------------------------------------------
 
 
-def _planned(target: Client, batch: list[Document], first: list[Document]) -> Iterator[Item]:
+def _planned(target: Client, batch: list[Put], first: list[Put]) -> Iterator[Item]:
     """Yield a plan item for each operation, from a dry run. A rejected batch is bisected to find the invalid ones.
 
     Args:
         first: Operations of other batches that create meshes, without which their resources would be rejected.
     """
     try:
-        response = _dry_run(target, [*first, *batch])
+        response = target.plan([*first, *batch], proxies=False)
     except CommandError as error:
         if error.status not in (400, 405, 412, 413):
             raise
         if len(batch) > 1:
             half = len(batch) // 2
-            ahead = [put for put in batch[:half] if put["resource"]["type"] == "Mesh"]
+            ahead = [put for put in batch[:half] if put.resource["type"] == "Mesh"]
             yield from _planned(target, batch[:half], first)
             yield from _planned(target, batch[half:], [*first, *ahead])
         else:
             reason = " ".join(str(error).split())
-            yield Item(key_of(batch[0]["resource"]), "refuse", reason)
+            yield Item(key_of(batch[0].resource), "refuse", reason)
         return
     results = response.results[len(first) : len(first) + len(batch)]
+    deleted = frozenset(result.key for result in response.results if result.outcome == "deleted")
     for operation, result in zip(batch, results, strict=True):
         changes = result.changes if result.outcome == "updated" else ()
-        warnings = result.warnings
-        yield Item(key_of(operation["resource"]), _OUTCOMES[result.outcome], "", changes, operation, warnings)
-
-
-def _dry_run(target: Client, operations: list[Document]) -> Plan:
-    params = {"dryRun": "true", "proxies": "false"}
-    body = target.call("POST", "/transactions", body={"operations": operations}, params=params).body
-    if not isinstance(body, dict) or "results" not in body:
-        raise CommandError("the target does not support dry runs; it must be a raftmesh control plane")
-    return decode_response(body, PLAN_TRANSACTION.response)
+        yield Item(
+            key_of(operation.resource),
+            _OUTCOMES[result.outcome],
+            changes=changes,
+            operation=operation,
+            warnings=result.warnings,
+            batch_deletes=deleted,
+        )
 
 
 # --- writing ------------------------------------------------------------------------------
@@ -237,9 +248,7 @@ class Outcome(NamedTuple):
     differing: int
 
 
-def write(
-    target: Client, migration: Migration, headers: Mapping[str, str], report: Callable[[str], None]
-) -> Outcome:
+def write(target: Client, migration: Migration, reason: str) -> Outcome:
     """Write the planned resources in transactions, then verify them by a dry run.
 
     The signing keys of user tokens come last, after the check: they may invalidate the caller's token.
@@ -249,28 +258,29 @@ def write(
     written, transactions = 0, 0
     failed: list[tuple[int, str]] = []
     differing = 0
-    for part in ([operation for operation in operations if not is_user_key(operation)], ends):
-        for batch in batches(part):
-            report(f"writing {written} of {len(operations)}")
-            try:
-                target.call("POST", "/transactions", body={"operations": batch}, headers=headers)
-            except CommandError as error:
-                failed.append((len(batch), " ".join(str(error).split())))
-                continue
-            written += len(batch)
-            transactions += 1
-        if part is not ends:
-            differing = sum(_differing(target, batch) for batch in batches(part)) if not failed else 0
+    with Progress() as progress:
+        for part in ([operation for operation in operations if not is_user_key(operation)], ends):
+            for batch in batches(part):
+                progress.show(f"writing {written} of {len(operations)}")
+                try:
+                    target.transact(batch, reason=reason)
+                except CommandError as error:
+                    failed.append((len(batch), " ".join(str(error).split())))
+                    continue
+                written += len(batch)
+                transactions += 1
+            if part is not ends:
+                differing = sum(_differing(target, batch) for batch in batches(part)) if not failed else 0
     return Outcome(written, transactions, tuple(failed), differing)
 
 
-def is_user_key(operation: Document | None) -> bool:
+def is_user_key(operation: Put | None) -> bool:
     """Return whether an operation writes a signing key of users' tokens."""
-    resource = operation["resource"] if operation is not None else {"type": ""}
+    resource = operation.resource if operation is not None else {"type": ""}
     return bool(resource["type"] == "GlobalSecret" and resource["name"].startswith(USER_KEYS))
 
 
-def _differing(target: Client, batch: Iterable[Document]) -> int:
+def _differing(target: Client, batch: Iterable[Put]) -> int:
     """How many resources differ from what was written."""
-    results = _dry_run(target, list(batch)).results
+    results = target.plan(batch, proxies=False).results
     return sum(result.outcome != "unchanged" for result in results)

@@ -33,8 +33,10 @@ from raftmesh.cli.migration.reports import (
 from raftmesh.cli.migration.selection import Migration, Outcome, is_user_key, plan, write
 from raftmesh.cli.migration.zone_copies import Copied, copy_zones
 from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
-from raftmesh.cli.output import Progress, pluralize, print_coloured
+from raftmesh.cli.names import qualified_name
+from raftmesh.cli.output import pluralize, print_coloured
 from raftmesh.client.client import Client, reason_headers
+from raftmesh_api.transactions import Delete
 from raftmesh_api.zones import CHANGE_PERMISSIONS, LIST_ZONE_LINKS, SET_CLUSTER_ID, TAKE_OVER_ZONE, ClusterId
 
 FOLLOW_INTERVAL_S = 5.0
@@ -82,17 +84,16 @@ class Takeover(NamedTuple):
 
 def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
     """Show the plan, write what is confirmed, and show how to move the zones."""
-    with Progress() as progress:
-        inventory = read_global(source, progress.show, translates=flags.translate)
-        if flags.manifests:
-            add_manifests(inventory, flags.manifests)
-        settings = settings_of(target, inventory.own)
-        if inventory.is_alone and _other_zones(inventory, target):  # their zone tokens must stay valid
-            inventory.own.documents = [
-                document for document in inventory.own.documents if document["type"] != "GlobalSecret"
-            ]
-        migration = plan(target, inventory.own, progress.show)
-        takeover = _planned(inventory, migration, target, settings)
+    inventory = read_global(source, translates=flags.translate)
+    if flags.manifests:
+        add_manifests(inventory, flags.manifests)
+    settings = settings_of(target, inventory.own)
+    if inventory.is_alone and _other_zones(inventory, target):  # their zone tokens must stay valid
+        inventory.own.documents = [
+            document for document in inventory.own.documents if document["type"] != "GlobalSecret"
+        ]
+    migration = plan(target, inventory.own)
+    takeover = _planned(inventory, migration, target, settings)
     if inventory.is_alone:
         _require_no_conflict(takeover, target)
     _print_plan(flags, takeover, settings, source.addresses[0])
@@ -107,9 +108,8 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
         return result_of(status, migration, takeover.deletions)
     if not may_write(flags, inventory.own, migration):
         return result_of(status, migration, takeover.deletions)
-    headers = reason_headers(flags.reason or f"taken over from {source.addresses[0]}"[:200])
-    with Progress() as progress:
-        outcome, copied = _write(target, takeover, headers, progress)
+    reason = flags.reason or f"taken over from {source.addresses[0]}"[:200]
+    outcome, copied = _write(target, takeover, reason)
     for line in chain(report_lines(inventory.own, migration, outcome), _copied_lines(copied)):
         print(line)
     if outcome.failed or copied.problems:
@@ -121,7 +121,7 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
     for line in next_lines(takeover.moves, takeover.address, is_alone=inventory.is_alone):
         print(line)
     if flags.follow:
-        _follow(source, target, headers)
+        _follow(source, target, reason_headers(reason))
     return result_of(status, migration, takeover.deletions)
 
 
@@ -151,6 +151,7 @@ def _planned(
     migration.only_here = [
         key for key in migration.only_here if key not in deletions and key.mesh not in _meshes(deletions)
     ]
+    migration.replaced = [key for key in migration.replaced if key not in deletions]
     return Takeover(
         inventory,
         migration,
@@ -184,8 +185,7 @@ def _meshes(keys: Sequence[ResourceKey]) -> set[str]:
 def _zone_plan_lines(takeover: Takeover) -> Iterator[str]:
     """The part of the plan that concerns the zones."""
     for key in takeover.deletions:
-        name = f"{key.mesh}/{key.name}" if key.mesh else key.name
-        yield f"delete {key.kind} {name}: created at the first start of this control plane; the source has none"
+        yield f"delete {qualified_name(*key)}: created at the first start of this control plane; the source has none"
     if takeover.cluster_id:
         yield f"update the id of the cluster, which the zones know: {takeover.cluster_id}"
     for zone, documents in takeover.copies.items():
@@ -217,25 +217,18 @@ def _copied_lines(copied: Copied) -> Iterator[str]:
 # --- writing ------------------------------------------------------------------------------
 
 
-def _write(
-    target: Client, takeover: Takeover, headers: Mapping[str, str], progress: Progress
-) -> tuple[Outcome, Copied]:
+def _write(target: Client, takeover: Takeover, reason: str) -> tuple[Outcome, Copied]:
     """Write everything. The keys of users' tokens come last, since they may invalidate the caller's token."""
     if takeover.deletions:
-        body = [
-            {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name}
-            for key in takeover.deletions
-        ]
-        target.call("POST", "/transactions", body={"operations": body}, headers=headers)
+        target.transact([Delete(*key) for key in takeover.deletions], reason=reason)
     items = takeover.made.items
-    first = write(
-        target, Migration([i for i in items if not is_user_key(i.operation)]), headers, progress.show
-    )
+    first = write(target, Migration([i for i in items if not is_user_key(i.operation)]), reason)
     if first.failed:
         return first, Copied(0, ())
+    headers = reason_headers(reason)
     if takeover.cluster_id:
         target.request(SET_CLUSTER_ID, ClusterId(takeover.cluster_id), headers=headers)
-    copied = copy_zones(target, takeover.copies, headers, progress.show)
+    copied = copy_zones(target, takeover.copies, headers)
     for move in takeover.moves:
         permissions: dict[str, Any] = {"signingKeys": True} if move.needs_signing_keys else {}
         if takeover.found.own_secrets and move.there.is_kuma:
@@ -245,7 +238,7 @@ def _write(
         if permissions:
             target.request(CHANGE_PERMISSIONS, permissions, zone=move.zone, headers=headers)
         target.request(TAKE_OVER_ZONE, zone=move.zone, headers=headers)
-    last = write(target, Migration([i for i in items if is_user_key(i.operation)]), headers, progress.show)
+    last = write(target, Migration([i for i in items if is_user_key(i.operation)]), reason)
     written, transactions = first.written + last.written, first.transactions + last.transactions
     return Outcome(written, transactions, last.failed, first.differing), copied
 
@@ -259,12 +252,12 @@ def _follow(source: Client, target: Client, headers: Mapping[str, str]) -> None:
     shown: list[str] = []
     while True:
         try:
-            inventory = read_global(source, lambda _: None)
+            inventory = read_global(source)
             moves = moves_of(inventory, target)
             behind = {
                 move.zone: inventory.copies.get(move.zone, []) for move in moves if move.newest_is_there
             }
-            problems = copy_zones(target, behind, headers, lambda _: None).problems
+            problems = copy_zones(target, behind, headers).problems
         except CommandError as error:
             moves, problems = [], (f"{' '.join(str(error).split())}; trying again",)
         lines = [*zone_lines(moves), *problems]

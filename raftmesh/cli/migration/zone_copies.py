@@ -4,13 +4,16 @@ Without it, the first zone that moves would lose the services of all other zones
 not have.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, ZONE
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document
+from raftmesh.cli.names import qualified_name
+from raftmesh.cli.output import Progress
+from raftmesh.cli.resources.prune import key_of
 from raftmesh.cli.resources.writing.batches import batches
 from raftmesh.client.client import Client
 from raftmesh_api.zones import STORE_COPIES, RefusedCopy, ZoneCopies
@@ -32,24 +35,24 @@ def copy_zones(
     target: Client,
     copies: Mapping[str, Sequence[Document]],
     headers: Mapping[str, str],
-    report: Callable[[str], None],
 ) -> Copied:
     """Store the copies of these zones, by zone, and delete those that the zones no longer have."""
     changed, problems = 0, []
     stored = _stored(target, copies)
-    for zone, documents in copies.items():
-        wanted = {_key(document) for document in documents}
-        for kind in sorted({key[0] for key in wanted | stored[zone]}):
-            report(f"copying {kind} of zone {zone}")
-            gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
-            for body in _bodies(kind, [copy for copy in documents if copy["type"] == kind], gone):
-                try:
-                    response = target.request(STORE_COPIES, body, zone=zone, headers=headers)
-                except CommandError as error:
-                    problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
-                    continue
-                changed += response.changed
-                problems += [_problem(kind, zone, refusal) for refusal in response.refused]
+    with Progress() as progress:
+        for zone, documents in copies.items():
+            wanted = {key_of(document) for document in documents}
+            for kind in sorted({key[0] for key in wanted | stored[zone]}):
+                progress.show(f"copying {kind} of zone {zone}")
+                gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
+                for body in _bodies(kind, [copy for copy in documents if copy["type"] == kind], gone):
+                    try:
+                        response = target.request(STORE_COPIES, body, zone=zone, headers=headers)
+                    except CommandError as error:
+                        problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
+                        continue
+                    changed += response.changed
+                    problems += [_problem(kind, zone, refusal) for refusal in response.refused]
     return Copied(changed, tuple(problems))
 
 
@@ -61,12 +64,8 @@ def _stored(target: Client, zones: Iterable[str]) -> dict[str, set[tuple[str, st
             for document in target.items(f"/{kind.path}"):
                 labels = document.get("labels") or {}
                 if labels.get(ORIGIN) == "zone" and labels.get(ZONE) in by_zone:
-                    by_zone[labels[ZONE]].add(_key(document))
+                    by_zone[labels[ZONE]].add(key_of(document))
     return by_zone
-
-
-def _key(document: Mapping[str, Any]) -> tuple[str, str, str]:
-    return document["type"], document.get("mesh", ""), document["name"]
 
 
 def _bodies(kind: str, documents: list[Document], gone: list[Document]) -> Iterator[ZoneCopies]:
@@ -75,5 +74,4 @@ def _bodies(kind: str, documents: list[Document], gone: list[Document]) -> Itera
 
 
 def _problem(kind: str, zone: str, refused: RefusedCopy) -> str:
-    where = f"{refused.mesh}/{refused.name}" if refused.mesh else refused.name
-    return f"{kind} {where} of zone {zone}: {refused.reason}"
+    return f"{qualified_name(kind, refused.mesh, refused.name)} of zone {zone}: {refused.reason}"

@@ -102,9 +102,13 @@ def _prometheus(setup: Setup) -> Json:
 
 def _collector(setup: Setup) -> Json:
     """Return the OpenTelemetry Collector configuration, using only components that every distribution has."""
-    backend = {"endpoint": setup.otlp_backend, "tls": {"insecure": setup.otlp_backend.startswith("http:")}}
+    backend = {
+        "endpoint": setup.otlp_backend,
+        "tls": {"insecure": setup.otlp_backend.startswith("http:")},
+        "sending_queue": {"batch": {}},
+    }
     exporters: Json = {"otlp_grpc": backend} if setup.otlp_backend else {"debug": {"verbosity": "normal"}}
-    processors = {"memory_limiter": {"check_interval": "1s", "limit_mib": 512}, "batch": {}}
+    processors = {"memory_limiter": {"check_interval": "1s", "limit_mib": 512}}
     pipelines = {
         signal: {"receivers": ["otlp"], "processors": list(processors), "exporters": list(exporters)}
         for signal in ("traces", "metrics", "logs")

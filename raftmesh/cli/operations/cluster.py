@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 from msgspec import UNSET
 
+from mesh.analysis.upgrade_order import LAST_STEPS
 from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
@@ -124,8 +125,11 @@ def versions(output: str, connection: Connection) -> None:
     ]
     print(f"Cluster version: {version}\nLeader: {status.leader or 'none'}")
     sys.stdout.write(table(("ID", "ROLE", "RELEASE", "NEWEST VERSION"), rows))
-    if any((replica.version or 0) > version for replica in replicas):
-        print("The upgrade is not finished: upgrade all replicas, then run `raftmesh cluster finish-upgrade`")
+    target = max((replica.version or 0 for replica in replicas), default=0)
+    if target > version:
+        older = ", ".join(replica.id for replica in replicas if (replica.version or 0) < target)
+        first_step = f"run the new release on {older}; after the replicas, " if older else ""
+        print(f"The upgrade is not finished: {first_step}{LAST_STEPS}")
 
 
 @cluster.command("finish-upgrade")

@@ -58,9 +58,6 @@ def confirm(selectors: Sequence[str], flags: ConfirmFlags, output: str, connecti
     """Show the changes that wait for an operator, and release them."""
     if flags.only_lists and (flags.yes or flags.force):
         raise CommandError("--list: cannot be combined with --yes or --force")
-    # An unset shell variable must not select everything.
-    if "" in selectors:
-        raise CommandError("ID: must not be empty")
     client = connection.client()
     by_id = {change.id: change for selector in selectors or [""] for change in client.held_changes(selector)}
     changes = tuple(by_id.values())

@@ -24,7 +24,6 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show, warn
 from raftmesh.client.client import Client
 from raftmesh_api.cluster import GET_CLUSTER
-from raftmesh_api.confirmations import CONFIRM, LIST_HELD_CHANGES, Confirmation
 
 SETTINGS = Path("/etc/raftmesh/settings/settings.yaml")
 """Where the chart mounts the settings of a replica."""
@@ -98,10 +97,10 @@ def _follow(connection: Connection) -> None:
 
 def _confirm_held(client: Client, confirmed: set[str]) -> bool:
     """Confirm and print the held changes whose digests are not in `confirmed` yet. Returns whether any is held."""
-    held = client.request(LIST_HELD_CHANGES, params={"id": "proxies"}).items
+    held = client.held_changes("proxies")
     new = [change for change in held if change.digest and change.digest not in confirmed]
     if new:
-        client.request(CONFIRM, Confirmation({change.id: change.digest for change in new}))
+        client.confirm(*new)
     for change in new:
         confirmed.add(change.digest)
         print(f"confirmed for {', '.join(change.proxies)}:", *change.diff, sep="\n  ", file=sys.stderr)

@@ -18,6 +18,7 @@ from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.restore.later_revocations import merged_lists, merged_uses
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.security_profile import resolve_strict
+from mesh.features import Feature
 from mesh.formats.settings import SettingsError
 from mesh.records import STRICT_PROFILE
 from raftmesh.cli.command import command
@@ -31,8 +32,9 @@ from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
 from raftstore.replica.offline_recovery import read_state
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
+from raftstore.state.cluster_version import version_of
 from raftstore.state.records import State
-from raftstore.types import TRAIL_KIND, Key, Record
+from raftstore.types import Key, Record
 
 _REVIVED = (
     "Warning: tokens and instances that were revoked after the backup are valid again, and so are join tokens that "
@@ -43,8 +45,8 @@ _AFTER_RESTORE = (
     "signing keys are lost; see `raftmesh docs operations/backup#tokens-after-a-restore`."
 )
 _WITHOUT_HISTORY = (
-    "Warning: this backup has no history, so `raftmesh history` begins with this restore. "
-    "If an earlier release made it, run `raftmesh cluster finish-upgrade` after the start."
+    "Warning: this backup is of an earlier cluster version, which kept no lasting history. "
+    "Run `raftmesh cluster finish-upgrade` after the start to begin it."
 )
 
 
@@ -147,7 +149,8 @@ def restore(
             kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
     except (StoreError, OSError, SettingsError) as error:
         raise CommandError(str(error)) from error
-    lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]
+    # Count the file's records, as `backup` does. The new snapshot may lack secrets, and have later revocations.
+    lines = [f"restored {len(records)} records at index {header.index} into {data_dir} for {node_id}"]
     if newer:
         lines.append(
             f"kept the revocations of {newer}, in {pluralize(len(lists), 'list')}, and its uses of join tokens"
@@ -163,9 +166,9 @@ def restore(
     if others := ", ".join(voter for voter in sorted(voters) if voter != node_id):
         lines.append(f"before you start it, restore the same file for {others} with the same voters")
     replica = {"nodeId": node_id, "voters": voters, "dataDir": str(data_dir)}
-    show(output, {"index": header.index, "records": header.records, **replica}, *lines)
+    show(output, {"index": header.index, "records": len(records), **replica}, *lines)
     print(_AFTER_RESTORE if newer else _REVIVED + _AFTER_RESTORE, file=sys.stderr)
-    if not any(record.key.kind == TRAIL_KIND for record in records):
+    if version_of(state) < Feature.AUDIT_TRAIL.version:
         print(_WITHOUT_HISTORY, file=sys.stderr)
 
 

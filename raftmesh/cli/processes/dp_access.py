@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from dp.credentials.credential import Credential
 from dp.credentials.issuer import Issuer, load_issuer, save_issuer, write_state
-from dp.credentials.renewal import Outcome, Renewer
+from dp.credentials.renewal import Outcome, request_renewal
 from dp.credentials.state import file_name, state_file
 from dp.discovery.known_replicas import KnownReplicas
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
@@ -223,7 +223,7 @@ def _token_fits(options: Options, kept: Issuer) -> bool:
 
 async def _check_token(options: Options) -> Outcome:
     newest = await Credential(options, state_file(replace(options, cache_dir=None))).obtain()
-    return (await Renewer(options).renew(newest)).outcome
+    return (await request_renewal(options, newest)).outcome
 
 
 def _trusted_client() -> Client:

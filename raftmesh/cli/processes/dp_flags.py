@@ -20,11 +20,6 @@ VARIABLES = set(SCHEMA.variables)
 
 
 SECONDS = duration(BadInput)
-_BOOLEAN: dict[str, Any] = {
-    "type": Parsed("[bool]", parse_bool, None),
-    "is_flag": False,
-    "flag_value": "true",
-}
 
 
 def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
@@ -36,6 +31,12 @@ def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
     VARIABLES.update(variables.split())
     envvar = [prefix + name for name in variables.split() for prefix in reversed(PREFIXES)]
     return flag(*names, envvar=envvar or None, **{"default": "", **attributes})
+
+
+def _switch(*names: str, default: str = "false", **attributes: Any) -> Any:
+    """Declare a switch that may have a value, as in `--dns-enabled=false`."""
+    boolean = Parsed("[bool]", parse_bool, None)
+    return _flag(*names, type=boolean, is_flag=False, flag_value="true", default=default, **attributes)
 
 
 def _port_flag(*names: str, **attributes: Any) -> Any:
@@ -114,40 +115,30 @@ class RunFlags:
         type=FILE,
         help="CA of the control planes (PEM)",
     )
-    skip_verify: bool = _flag(
+    skip_verify: bool = _switch(
         "--skip-verify",
         variables="CONTROL_PLANE_TLS_SKIP_VERIFY",
-        default="false",
         help="do not verify the control planes (tests only)",
-        **_BOOLEAN,
     )
-    bind_outbounds: bool = _flag(
+    bind_outbounds: bool = _switch(
         "--bind-outbounds",
         variables="DATAPLANE_RUNTIME_BIND_OUTBOUNDS",
-        default="false",
         help="listen on the virtual IPs of destinations, without redirection; `ipam` must take them from 127.0.0.0/8",
-        **_BOOLEAN,
     )
-    pod: bool = _flag(
+    pod: bool = _switch(
         "--pod",
         variables="DATAPLANE_RUNTIME_POD",
-        default="false",
         help="run in a Kubernetes pod, with the name $POD_NAME.$POD_NAMESPACE; the injector sets this",
-        **_BOOLEAN,
     )
-    require_redirection: bool = _flag(
+    require_redirection: bool = _switch(
         "--require-redirection",
         variables="DATAPLANE_RUNTIME_REQUIRE_REDIRECTION",
-        default="false",
         help="refuse to start unless the traffic is already redirected; the injector sets this",
-        **_BOOLEAN,
     )
-    proxyless: bool = _flag(
+    proxyless: bool = _switch(
         "--proxyless",
         variables="DATAPLANE_RUNTIME_PROXYLESS",
-        default="false",
         help="run no Envoy, and configure the application's gRPC library instead (raftmesh docs traffic/proxyless)",
-        **_BOOLEAN,
     )
     proxyless_dir: str = _flag(
         "--proxyless-dir",
@@ -266,12 +257,11 @@ class RunFlags:
         multiple=True,
         help="the settings of `raftmesh install transparent-proxy`; - for standard input",
     )
-    dns_enabled: bool = _flag(
+    dns_enabled: bool = _switch(
         "--dns-enabled",
         variables="DNS_ENABLED",
         default="true",
         help="answer DNS queries if traffic is redirected (default: true)",
-        **_BOOLEAN,
     )
     dns_port: int | None = _port_flag(
         "--dns-port",

@@ -41,6 +41,7 @@ from raftmesh.cli.processes.dp_dataplane import (
 )
 from raftmesh.cli.processes.dp_flags import SECONDS
 from raftmesh.cli.processes.dp_reconcile import DATAPLANE_PATH, READINESS_PORT, SETTINGS_PATH, require_root
+from raftmesh_api.transport.join_token import unverified_claims
 
 if TYPE_CHECKING:
     from dp.envoy.bootstrap import Bootstrap
@@ -381,7 +382,6 @@ def _dataplane(service: str, address: str, flags: InstallFlags) -> dict[str, Any
 
 def _check_services(credential: str, service: str, flags: InstallFlags) -> None:
     """Raise BadInput, with the command for a fitting join token, if this one is for other services."""
-    from raftmesh_api.transport.join_token import unverified_claims
 
     try:
         admitted = unverified_claims(credential)["Join"]["claims"]["Tags"]["kuma.io/service"]
@@ -443,7 +443,6 @@ def token_to_install(installation: Installation, join_token_file: str, join_toke
     from dp.credentials.credential import Credential
     from dp.credentials.state import Place, StateFile, file_name
     from dp.host.service import ENROLLMENT, WORK_DIR, create_directory
-    from raftmesh_api.transport.join_token import unverified_claims
 
     options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
     token, renewed = installation.token, options.current_token()

@@ -37,6 +37,7 @@ from raftmesh.cli.processes.dp_variables import read_variables
 log = logging.getLogger("raftmesh.dp")
 
 BYPASS_PROBE_S = 0.2
+type Listeners = Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -155,17 +156,18 @@ def with_address(options: Options, flags: RunFlags) -> Options:
     assert options.resource is not None
     networking = dict(options.resource["networking"])
     networking["address"] = networking["address"] or wait_for_address(options)
-    # The Envoy of the previous runner may still have the ports.
-    if not options.keep_envoy:
-        inbounds = networking["inbound"] if _has_own_ports(flags) else []
-        if problems := list(_port_problems(networking["address"], inbounds, networking["outbound"])):
-            raise Busy("; ".join(problems))
+    inbounds = networking["inbound"] if _has_own_ports(flags) else []
+    _check_ports(options, networking["address"], inbounds, networking["outbound"])
     return replace(options, resource={**options.resource, "networking": networking})
 
 
-def _port_problems(
-    address: str, inbounds: Sequence[Mapping[str, Any]], outbounds: Sequence[Mapping[str, Any]]
-) -> Iterator[str]:
+def _check_ports(options: Options, address: str, inbounds: Listeners, outbounds: Listeners = ()) -> None:
+    # The Envoy of the previous runner may still have the ports.
+    if not options.keep_envoy and (problems := list(_port_problems(address, inbounds, outbounds))):
+        raise Busy("; ".join(problems))
+
+
+def _port_problems(address: str, inbounds: Listeners, outbounds: Listeners) -> Iterator[str]:
     """Yield an error for each port that is not free. Envoy would silently share one with another (SO_REUSEPORT)."""
     listeners = [("--listen-port", address, inbound["port"]) for inbound in inbounds]
     listeners += [("--outbound", LOOPBACK, outbound["port"]) for outbound in outbounds]
@@ -245,6 +247,13 @@ def describes_zone_proxy(described: ServiceFlags, flags: RunFlags) -> bool:
     return not (has_address or has_trust or flags.dataplane_token or flags.dataplane_token_file)
 
 
+def _only_port(described: ServiceFlags, default: int, proxy: str) -> int:
+    port, *other_ports = described.listen_ports or (default,)
+    if other_ports or not 0 < port <= 65535:
+        raise BadInput(f"--listen-port: {proxy} has one port, between 1 and 65535")
+    return port
+
+
 def egress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
     """Return the Dataplane of an egress; its address is "" until `with_egress_address`. Raises BadInput."""
     if (
@@ -259,9 +268,7 @@ def egress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
             "use --address and --listen-port"
         )
     checks_field(described, has_ports=False)
-    port, *other_ports = described.listen_ports or (EGRESS_PORT,)
-    if other_ports or not 0 < port <= 65535:
-        raise BadInput("--listen-port: an egress has one port, between 1 and 65535")
+    port = _only_port(described, EGRESS_PORT, "an egress")
     name = flags.name or f"{name_on_host('egress')}-{port}"
     return egress_dataplane(flags.mesh or "default", name, described.address, port)
 
@@ -271,9 +278,7 @@ def with_egress_address(options: Options) -> Options:
     assert options.resource is not None
     networking = options.resource["networking"]
     address = networking["address"] or wait_for_address(options)
-    # The Envoy of the previous runner may still have the port.
-    if not options.keep_envoy and (problems := list(_port_problems(address, networking["listeners"], ()))):
-        raise Busy("; ".join(problems))
+    _check_ports(options, address, networking["listeners"])
     (listener,) = networking["listeners"]
     log.info("%s: the proxies of its zone connect to %s, port %d", options.name, address, listener["port"])
     return replace(options, resource=egress_dataplane(options.mesh, options.name, address, listener["port"]))
@@ -287,9 +292,7 @@ def ingress_of(described: ServiceFlags, flags: RunFlags) -> dict[str, Any]:
             "use --address, --listen-port and --advertise"
         )
     checks_field(described, has_ports=False)
-    port, *other_ports = described.listen_ports or (INGRESS_PORT,)
-    if other_ports or not 0 < port <= 65535:
-        raise BadInput("--listen-port: a zone ingress has one port, between 1 and 65535")
+    port = _only_port(described, INGRESS_PORT, "a zone ingress")
     host, advertised_port = _parse_advertised(described.advertise) if described.advertise else ("", None)
     return {
         "type": "ZoneIngress",
@@ -322,9 +325,7 @@ def with_ingress_address(options: Options) -> Options:
     address = networking["address"] or wait_for_address(options)
     networking["address"] = address
     networking["advertisedAddress"] = networking["advertisedAddress"] or address
-    # The Envoy of the previous runner may still have the port.
-    if not options.keep_envoy and (problems := list(_port_problems(address, [networking], ()))):
-        raise Busy("; ".join(problems))
+    _check_ports(options, address, [networking])
     return replace(options, resource={**options.resource, "networking": networking})
 
 

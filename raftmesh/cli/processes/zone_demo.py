@@ -4,7 +4,6 @@ import re
 import time
 from functools import partial
 
-from cp.net.api_client import FAILURES
 from raftmesh.cli.processes.demo import (
     all_ready,
     check_running,
@@ -14,7 +13,7 @@ from raftmesh.cli.processes.demo import (
     show_traffic,
     start_replicas,
 )
-from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.client import FAILURES, Api, ApiError
 from raftmesh.demo.proxies import MESH
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic

@@ -20,14 +20,10 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import reference
 from raftmesh.cli.output import render, show, warn
-from raftmesh.cli.parameters import output_option, reason_option
+from raftmesh.cli.parameters import output_option, pass_flags, reason_option
 from raftmesh.cli.resources.documents import (
-    file_option,
+    InputFlags,
     one_of_each,
-    read_input,
-    recursive_option,
-    var_option,
-    variables,
 )
 from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, check_plan_size, effect_lines, results_lines
@@ -54,9 +50,7 @@ in_batches_option = click.option(
 
 
 @command()
-@file_option
-@recursive_option
-@var_option
+@pass_flags(InputFlags, "source")
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="print the resources instead of writing them")
 @prune_option
 @selector_option
@@ -68,9 +62,7 @@ in_batches_option = click.option(
 @output_option(OUTPUTS)
 @connection_options
 def apply(
-    files: Sequence[str],
-    recursive: bool,
-    pairs: Sequence[str],
+    source: InputFlags,
     is_dry_run: bool,
     prune: bool,
     selector: Sequence[str],
@@ -88,7 +80,7 @@ def apply(
     """
     safeguards.refuse_guard_with({"--dry-run": is_dry_run, "--in-batches": in_batches})
     reason_headers(reason)
-    labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
+    labels, given = pruned_labels(prune, selector), source.read()
     client, writable = connection.client(), one_of_each(given.writable())
     resources = [resource for resource, _ in writable]
     version = expected_version(if_match, if_none_match, len(writable))

@@ -16,24 +16,21 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
 from raftmesh.cli.names import (
-    complete_more,
-    complete_references,
     copy_name,
     describe_key,
     is_mesh_given,
+    kind_argument,
     mesh_option,
     named_keys,
+    names_argument,
     reference,
     similar_name,
 )
-from raftmesh.cli.parameters import FILE, exclusive, output_option, reason_option
+from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags, reason_option
 from raftmesh.cli.resources.apply import OUTPUTS
 from raftmesh.cli.resources.documents import (
     Input,
-    read_input,
-    recursive_option,
-    var_option,
-    variables,
+    InputFlags,
 )
 from raftmesh.cli.resources.locations import field_lines
 from raftmesh.cli.resources.plan import Key
@@ -49,32 +46,22 @@ from raftmesh_api.guards import Guard
 from raftmesh_api.transactions import Delete, Plan, Result
 
 
+@dataclass(frozen=True)
+class _DeletedInput(InputFlags):
+    files: Sequence[str] = flag(
+        "-f",
+        "--file",
+        type=FILE,
+        multiple=True,
+        metavar="FILE|DIR|URL|-",
+        help="in place of TYPE and NAME: delete the resources of these documents, all or none",
+    )
+
+
 @command()
-@click.argument(
-    "kind_name",
-    metavar="[TYPE]",
-    default="",
-    shell_complete=complete_references,
-    help="a kind, such as meshtimeout; or TYPE/NAME",
-)
-@click.argument(
-    "names",
-    metavar="[NAME]...",
-    nargs=-1,
-    shell_complete=complete_more,
-    help="the names of resources, deleted all or none; after TYPE/NAME, more of that form",
-)
-@click.option(
-    "-f",
-    "--file",
-    "files",
-    type=FILE,
-    multiple=True,
-    metavar="FILE|DIR|URL|-",
-    help="in place of TYPE and NAME: delete the resources of these documents, all or none",
-)
-@recursive_option
-@var_option
+@kind_argument("[TYPE]", default="")
+@names_argument("the names of resources, deleted all or none")
+@pass_flags(_DeletedInput, "source")
 @click.option("--ignore-not-found", is_flag=True, help="succeed if a resource does not exist")
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="show what would be deleted, and delete nothing")
 @mesh_option()
@@ -86,9 +73,7 @@ from raftmesh_api.transactions import Delete, Plan, Result
 def delete(
     kind_name: str,
     names: Sequence[str],
-    files: Sequence[str],
-    recursive: bool,
-    pairs: Sequence[str],
+    source: InputFlags,
     ignore_not_found: bool,
     is_dry_run: bool,
     mesh: str,
@@ -103,17 +88,17 @@ def delete(
     A deletion that takes other resources or a signing key with it needs a confirmation, or --yes in a script.
     """
     safeguards.refuse_guard_with({"--dry-run": is_dry_run})
-    exclusive({"TYPE": kind_name, "-f": files}, required=True)
-    if files:
-        exclusive({"-f": files, "--mesh": is_mesh_given()})
-        keys: list[Key] = _declared_keys(read_input(files, variables(pairs), recursive=recursive))
-    elif recursive or pairs:
+    exclusive({"TYPE": kind_name, "-f": source.files}, required=True)
+    if source.files:
+        exclusive({"-f": source.files, "--mesh": is_mesh_given()})
+        keys: list[Key] = _declared_keys(source.read())
+    elif source.recursive or source.pairs:
         raise CommandError("-R and -v: require -f")
     else:
         keys = named_keys(kind_name, names, mesh)
     deleter = _Deleter(connection.client(), reason, safeguards, is_dry_run, ignore_not_found)
     version = expected_version(if_match, None, len(keys))
-    if files or len(keys) > 1:
+    if source.files or len(keys) > 1:
         results = deleter.delete_all([Delete(*key, version) for key in deleter.existing(keys)])
     else:
         results = deleter.delete_named(keys[0], version)

@@ -1,24 +1,28 @@
 """`raftmesh describe`: one resource for people, with the proxies that it selects, its problems and its last changes."""
 
-import contextlib
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-import click
 import msgspec
 
 from mesh.redaction import redacted_document
 from mesh.registry import KINDS, Kind
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.names import complete_more, complete_references, get_stored, mesh_option, named_keys
+from raftmesh.cli.common import Connection, connection_options, unless_refused
+from raftmesh.cli.names import (
+    get_stored,
+    kind_argument,
+    mesh_option,
+    named_keys,
+    names_argument,
+)
 from raftmesh.cli.output import pluralize, render, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.get import statuses_of
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
-from raftmesh.client.errors import ApiError, decode_response
+from raftmesh.client.errors import decode_response
 from raftmesh_api.endpoint import Document
 from raftmesh_api.history import Event
 from raftmesh_api.inspection import EXPLAIN_PROXY
@@ -37,19 +41,8 @@ _HEAD = {
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="TYPE",
-    shell_complete=complete_references,
-    help="a kind, such as meshtimeout; or TYPE/NAME",
-)
-@click.argument(
-    "names",
-    metavar="[NAME]...",
-    nargs=-1,
-    shell_complete=complete_more,
-    help="the names of resources (default: all); after TYPE/NAME, more of that form",
-)
+@kind_argument()
+@names_argument()
 @mesh_option()
 @output_option()
 @connection_options
@@ -86,7 +79,7 @@ def _description(
         description["computedStatus"] = status
     if kind.name == "Dataplane":
         description["policies"] = []
-        with _unless_refused():
+        with unless_refused():
             sources = client.request(EXPLAIN_PROXY, mesh=mesh, name=name).sources
             description["policies"] = [f"{source.type} {source.name}" for source in sources]
     own = [problem for problem in problems if (problem.type, problem.name) == (kind.name, name)]
@@ -99,25 +92,15 @@ def _description(
     return description
 
 
-@contextlib.contextmanager
-def _unless_refused() -> Iterator[None]:
-    """Skip the rest of the block if this user may not read a part, or this control plane does not have it."""
-    try:
-        yield
-    except ApiError as error:
-        if error.status >= 500:
-            raise
-
-
 def _problems(client: Client, mesh: str) -> list[Diagnostic]:
-    with _unless_refused():
+    with unless_refused():
         return client.problems(mesh=mesh).items
     return []
 
 
 def _optional(client: Client, path: str, params: Mapping[str, str]) -> Document:
     """Fetch an API list. If access is denied or the route is missing, return an empty one with an unknown total."""
-    with _unless_refused():
+    with unless_refused():
         return dict(client.call("GET", path, params=params).body)
     return {"items": [], "total": None}
 

@@ -4,6 +4,7 @@ import os
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from io import BytesIO
 from itertools import islice
 from pathlib import Path
@@ -18,7 +19,7 @@ from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import warn
-from raftmesh.cli.parameters import FILE
+from raftmesh.cli.parameters import FILE, flag
 from raftmesh.cli.resources.locations import Loaded, Steps, annotation, field_lines
 from raftmesh.cli.template_variables import VARIABLE
 from raftmesh.client.transport import RequestFailed, download
@@ -37,24 +38,12 @@ _PAIRS = re.compile(r",(?=[A-Za-z_][\w.-]*=)")
 _COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _DECLARED_KIND = re.compile(rb"""\b(?:type|kind)["']?\s*:\s*["']?(\w+)""")
 
-file_option = click.option(
-    "-f",
-    "--file",
-    "files",
-    type=FILE,
-    multiple=True,
-    metavar="FILE|DIR|URL|-",
-    help="where to read documents from; can be repeated (default: standard input)",
-)
-recursive_option = click.option("-R", "--recursive", is_flag=True, help="also read the subfolders of a DIR")
-var_option = click.option(
-    "-v",
-    "--var",
-    "pairs",
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="the value of {{ NAME }} in the documents",
-)
+_VAR: dict[str, Any] = {
+    "multiple": True,
+    "metavar": "NAME=VALUE",
+    "help": "the value of {{ NAME }} in the documents",
+}
+var_option = click.option("-v", "--var", "pairs", **_VAR)
 
 
 class Unreadable(CommandError):
@@ -85,6 +74,26 @@ class Input(NamedTuple):
         """Raise CommandError if some input was skipped, because resources declared there must not be pruned."""
         if self.gaps:
             raise CommandError(f"refusing to prune, because not all documents were read: {self.gaps[0]}")
+
+
+@dataclass(frozen=True)
+class InputFlags:
+    """The flags that name the documents of a command."""
+
+    files: Sequence[str] = flag(
+        "-f",
+        "--file",
+        type=FILE,
+        multiple=True,
+        metavar="FILE|DIR|URL|-",
+        help="where to read documents from; can be repeated (default: standard input)",
+    )
+    recursive: bool = flag("-R", "--recursive", is_flag=True, help="also read the subfolders of a DIR")
+    pairs: Sequence[str] = flag("-v", "--var", **_VAR)
+
+    def read(self) -> Input:
+        """Read the documents, as `read_input` does. Raises CommandError."""
+        return read_input(self.files, variables(self.pairs), recursive=self.recursive)
 
 
 def duplicates(decoded: Iterable[tuple[Resource, Loaded]]) -> Iterator[str]:

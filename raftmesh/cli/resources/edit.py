@@ -8,7 +8,13 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError, HarmfulWrite
-from raftmesh.cli.names import complete_names, complete_references, get_stored, mesh_option, named_resource
+from raftmesh.cli.names import (
+    get_stored,
+    kind_argument,
+    mesh_option,
+    name_argument,
+    named_resource,
+)
 from raftmesh.cli.parameters import reason_option
 from raftmesh.cli.resources.apply import report_write
 from raftmesh.cli.resources.documents import decode_document, parse
@@ -31,13 +37,8 @@ class _Rejected(CommandError):
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="TYPE",
-    shell_complete=complete_references,
-    help="a kind, such as meshtimeout; or TYPE/NAME",
-)
-@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@kind_argument()
+@name_argument()
 @mesh_option()
 @safeguard_options
 @reason_option

@@ -15,18 +15,19 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from raftmesh.cli.access.issued_tokens import show_tokens
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.common import Connection, connection_options, unless_refused
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import (
     NAMESPACE,
-    complete_more,
     complete_references,
     copy_name,
     get_stored,
+    kind_argument,
     label_of,
     mesh_option,
     named_keys,
+    names_argument,
     reference,
     similar_name,
     stored_name,
@@ -39,7 +40,7 @@ from raftmesh.cli.resources.states import proxy_states, with_unknown_services
 from raftmesh.cli.resources.writing.preconditions import version_of
 from raftmesh.cli.tables import table
 from raftmesh.client.client import Client, items_in_all_meshes, label_filters, path_of
-from raftmesh.client.errors import ApiError, NotFound
+from raftmesh.client.errors import NotFound
 from raftmesh_api.endpoint import Document
 from raftmesh_api.history import Commit
 from raftmesh_api.problems import LIST_STATUSES, PolicyStatus
@@ -97,19 +98,11 @@ def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str)
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="TYPE",
+@kind_argument(
     shell_complete=_complete_types,
     help="a kind, such as meshtimeout; a comma-separated list; all, policies, services or tokens; or TYPE/NAME",
 )
-@click.argument(
-    "names",
-    metavar="[NAME]...",
-    nargs=-1,
-    shell_complete=complete_more,
-    help="the names of resources (default: all); after TYPE/NAME, more of that form",
-)
+@names_argument()
 @mesh_option()
 @click.option("-A", "--all-meshes", is_flag=True, help="list the resources of all meshes")
 @click.option("-n", "--namespace", default="", help="only resources of this Kubernetes namespace")
@@ -268,7 +261,7 @@ def _get_page(client: Client, selection: _Selection, output: str, paging: Mappin
         items = list(filter(selection.matches, all_items()))
         return _formatted(selection, _single_page(items), output, client)
     if output == "name" and not paging:
-        return _formatted(selection, {"items": all_items()}, output)
+        return _formatted(selection, {"items": all_items()}, output, client)
     try:
         page = client.call("GET", path, params={**paging, **params}).body
     except NotFound:
@@ -307,9 +300,7 @@ def _services_by_tags(client: Client, mesh: str | None, listed: Sequence[Documen
     return rows
 
 
-def _formatted(
-    selection: _Selection, page: Mapping[str, Any], output: str, client: Client | None = None
-) -> str:
+def _formatted(selection: _Selection, page: Mapping[str, Any], output: str, client: Client) -> str:
     kinds = selection.kinds
     if output == "name":
         implied_mesh = None if selection.mesh is None else "default"
@@ -319,17 +310,17 @@ def _formatted(
     # Scripts get kumactl's columns unless they ask for more.
     has_namespaces = is_terminal(sys.stdout) and any(label_of(item, NAMESPACE) for item in page["items"])
     wants_status = output == "wide" or len(kinds) > 1 or is_terminal(sys.stdout)
-    statuses = statuses_of(client, page["items"]) if client is not None and wants_status else {}
+    statuses = statuses_of(client, page["items"]) if wants_status else {}
     rows = [
         item | {STATUS: statuses[key]} if (key := key_of(item)) in statuses else item
         for item in page["items"]
     ]
-    if client is not None and kinds == [KINDS["Mesh"]]:
+    if kinds == [KINDS["Mesh"]]:
         rows = _with_identities(client, rows)
-    if client is not None and KINDS["MeshService"] in kinds:
+    if KINDS["MeshService"] in kinds:
         rows = with_unknown_services(client, rows)
     columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces, has_status=bool(statuses))
-    if client is not None and kinds == [KINDS["Dataplane"]]:
+    if kinds == [KINDS["Dataplane"]]:
         # This import loads the kinds of proxies, which no other table needs.
         from mesh.proxies.readiness import NOT_LISTENING, Reason
 
@@ -366,13 +357,10 @@ def statuses_of(client: Client, documents: Sequence[Document]) -> dict[ResourceK
     # Filter the request by the type, mesh or name that all of the resources share.
     parts = zip(("type", "mesh", "name"), zip(*keys, strict=True), strict=False)
     params = {name: values[0] for name, values in parts if len(set(values)) == 1}
-    try:
+    with unless_refused():
         statuses = client.request(LIST_STATUSES, params=params).items if keys else []
         return {ResourceKey(status.type, status.mesh, status.name): status for status in statuses}
-    except ApiError as error:
-        if error.status >= 500:
-            raise
-        return {}
+    return {}
 
 
 # --- watching --------------------------------------------------------------------------------
@@ -398,7 +386,7 @@ def _watch(client: Client, selection: _Selection, output: str) -> None:
         for event, document in () if output in _TABLES else changes:
             change = {"type": event, "object": selection.shown(document)}
             if output == "name":
-                sys.stdout.write(_formatted(selection, {"items": [document]}, output))
+                sys.stdout.write(_formatted(selection, {"items": [document]}, output, client))
             else:
                 sys.stdout.write(
                     orjson.dumps(change).decode() + "\n"

@@ -19,10 +19,10 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kinds import kind_of
 from raftmesh.cli.names import (
-    complete_names,
-    complete_references,
     describe_key,
+    kind_argument,
     mesh_option,
+    name_argument,
     named_resource,
     reference,
     similar_name,
@@ -45,14 +45,12 @@ _since_option = click.option(
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="[KIND]",
+@kind_argument(
+    "[KIND]",
     default="",
-    shell_complete=complete_references,
     help="a kind, such as meshtimeout, or TYPE/NAME (default: the latest changes by users)",
 )
-@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@name_argument()
 @mesh_option("", "the name of the mesh (default: all; for one resource: default)")
 @click.option(
     "--all", "is_all", is_flag=True, help="all resources, and also the recent writes of the control plane"
@@ -235,13 +233,8 @@ def _print_commits(client: Client, params: Mapping[str, str], count: int) -> Non
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="KIND",
-    shell_complete=complete_references,
-    help="a kind, such as meshtimeout; or TYPE/NAME",
-)
-@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@kind_argument("KIND")
+@name_argument()
 @mesh_option()
 @click.option(
     "--from", "--at", "since", type=MOMENT, required=True, help="a log index, a time, or an age such as 5m"
@@ -286,14 +279,13 @@ def diff(
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="[KIND]",
+@kind_argument(
+    "[KIND]",
     default="",
     shell_complete=complete_kinds,
     help="a kind, such as meshtimeout (default: all kinds)",
 )
-@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@name_argument()
 @mesh_option("", "without KIND: all resources of the mesh (default: of all meshes)")
 @_since_option
 @click.option("--count", type=click.IntRange(0), default=0, metavar="N", help="stop after N lines")

@@ -33,15 +33,11 @@ from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import warn
-from raftmesh.cli.parameters import output_option
+from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.cli.resources.documents import (
+    InputFlags,
     Unreadable,
-    file_option,
-    read_input,
-    recursive_option,
     type_annotation,
-    var_option,
-    variables,
 )
 from raftmesh.cli.resources.locations import Loaded, annotated_warning, field_lines
 
@@ -67,9 +63,7 @@ class LintResult(NamedTuple):
 
 
 @command()
-@file_option
-@recursive_option
-@var_option
+@pass_flags(InputFlags, "source")
 @click.option("--strict", is_flag=True, help="treat warnings as errors")
 @click.option(
     "--mode",
@@ -80,9 +74,7 @@ class LintResult(NamedTuple):
 @click.option("--zone", default="", help="the zone of the control plane (default: default)")
 @output_option(("text", "json"))
 def lint(
-    files: Sequence[str],
-    recursive: bool,
-    pairs: Sequence[str],
+    source: InputFlags,
     strict: bool,
     mode: str,
     zone: str,
@@ -90,7 +82,7 @@ def lint(
 ) -> int:
     """Check documents without a control plane."""
     try:
-        documents, gaps = read_input(files, variables(pairs), recursive=recursive)
+        documents, gaps = source.read()
     except CommandError as error:
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID

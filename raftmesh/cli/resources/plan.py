@@ -25,14 +25,10 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import describe_key
 from raftmesh.cli.output import Progress, pluralize, print_coloured, show
-from raftmesh.cli.parameters import output_option
+from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.cli.resources.documents import (
-    file_option,
+    InputFlags,
     one_of_each,
-    read_input,
-    recursive_option,
-    var_option,
-    variables,
 )
 from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
@@ -50,18 +46,14 @@ _SIGNS = {"add": "+", "change": "~", "remove": "-"}
 
 
 @command()
-@file_option
-@recursive_option
-@var_option
+@pass_flags(InputFlags, "source")
 @prune_option
 @selector_option
 @click.option("--exit-code", is_flag=True, help=f"exit with status {CHANGES} if something would change")
 @output_option()
 @connection_options
 def plan(
-    files: Sequence[str],
-    recursive: bool,
-    pairs: Sequence[str],
+    source: InputFlags,
     prune: bool,
     selector: Sequence[str],
     exit_code: bool,
@@ -69,7 +61,7 @@ def plan(
     connection: Connection,
 ) -> int:
     """Show what apply would change: resources and proxies."""
-    labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
+    labels, given = pruned_labels(prune, selector), source.read()
     client, writable = connection.client(), one_of_each(given.writable())
     operations: list[Operation] = [
         Put(document, as_kubectl="apiVersion" in document) for _, document in writable

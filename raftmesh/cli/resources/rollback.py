@@ -14,7 +14,13 @@ from mesh.registry import CREDENTIAL_KINDS
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names, complete_references, mesh_option, named_resource, stored_name
+from raftmesh.cli.names import (
+    kind_argument,
+    mesh_option,
+    name_argument,
+    named_resource,
+    stored_name,
+)
 from raftmesh.cli.output import narration, print_coloured, printable, show
 from raftmesh.cli.parameters import (
     MOMENT,
@@ -32,19 +38,8 @@ from raftmesh_api.history import GUARD_ACTOR, OTHER_CLUSTERS, PLAN_ROLLBACK, REV
 
 
 @command()
-@click.argument(
-    "kind_name",
-    metavar="[KIND]",
-    default="",
-    shell_complete=complete_references,
-    help="a kind, such as meshtimeout; or TYPE/NAME",
-)
-@click.argument(
-    "name",
-    default="",
-    shell_complete=complete_names(),
-    help="the name of a resource (default: all of the kind)",
-)
+@kind_argument("[KIND]", default="")
+@name_argument("the name of a resource (default: all of the kind)")
 @click.option(
     "--to", type=MOMENT, required=True, help="the log index or time to restore, or an age such as 5m"
 )
@@ -118,8 +113,6 @@ def undo(
             _expect_no_later_canary(client, commit, mesh, actor)
             print(f"undoing {commit_heading(commit)}")
         index = _name_of(commit)
-    elif not index:
-        raise CommandError("INDEX: must not be empty")
     return _restore(
         client,
         {"undo": index},

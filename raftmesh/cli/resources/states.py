@@ -5,21 +5,18 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mesh.resource import ResourceKey
+from raftmesh.cli.common import unless_refused
 from raftmesh.cli.resources.columns import IS_UNKNOWN
 from raftmesh.client.client import Client
-from raftmesh.client.errors import ApiError
 from raftmesh_api.endpoint import Document
 from raftmesh_api.topology import GET_TOPOLOGY, MeshTopology, ProxyState
 
 
 def _topology(client: Client) -> MeshTopology | None:
     """Return the topology; None from a control plane that has none, such as Kuma."""
-    try:
+    with unless_refused():
         return client.request(GET_TOPOLOGY)
-    except ApiError as error:
-        if error.status >= 500:
-            raise
-        return None
+    return None
 
 
 def proxy_states(client: Client, proxies: Sequence[Mapping[str, Any]]) -> dict[ResourceKey, ProxyState]:

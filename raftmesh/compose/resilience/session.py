@@ -6,7 +6,6 @@ import signal
 import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import aiohttp
@@ -37,16 +36,6 @@ from raftmesh.compose.resilience.verdict import INTERRUPTED
 _NO_DOCKER = "Docker does not respond; check that `docker ps` works"
 
 
-@dataclass(frozen=True)
-class Plan:
-    """The choice of scenarios. With `is_dry_run`, they are only listed."""
-
-    patterns: Sequence[str]
-    tests_control_plane: bool
-    base_image: str
-    is_dry_run: bool
-
-
 async def volumes_at_risk(project: str, excluded: Collection[str]) -> dict[str, list[str]]:
     """Return the writable volumes of each of the application's containers that a test may end. Raises ComposeError.
 
@@ -64,18 +53,18 @@ async def volumes_at_risk(project: str, excluded: Collection[str]) -> dict[str, 
     }
 
 
-async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
+async def run_test(project: str, settings: Settings) -> Report:
     """Test a project, print the progress, and return the unjudged results. An early end sets `Report.error`."""
     report = Report(project, is_data_verified=settings.verify is not None)
     print(f"Measuring the check, and observing the project {project!r} without faults.", flush=True)
     try:
         async with Engine(engine_socket()) as engine:
-            deployment = Deployment(engine, project, build_injector_image(plan.base_image))
+            deployment = Deployment(engine, project, build_injector_image(settings.base_image))
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 if signal.getsignal(number) is not signal.SIG_IGN:
                     asyncio.get_running_loop().add_signal_handler(number, _interrupt, deployment)
             async with deployment.locked():
-                await _run_scenarios(deployment, plan, settings, report)
+                await _run_scenarios(deployment, settings, report)
     except Interrupted:
         report.error = INTERRUPTED
     except (aiohttp.ClientError, TimeoutError) as error:
@@ -86,7 +75,7 @@ async def run_test(project: str, plan: Plan, settings: Settings) -> Report:
     return report
 
 
-async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings, report: Report) -> None:
+async def _run_scenarios(deployment: Deployment, settings: Settings, report: Report) -> None:
     known = sorted({container.service for container in await deployment.inspect_all() if not container.role})
     for flag, services in {"--exclude": settings.excluded, "--optional": settings.optional}.items():
         for service in services:
@@ -94,7 +83,7 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
                 raise ComposeError(
                     f"{flag} {service}: is not a service of this project; use one of {', '.join(known)}"
                 )
-    if plan.tests_control_plane:
+    if settings.tests_control_plane:
         require_replicas(deployment)
     with tempfile.TemporaryDirectory(prefix="raftmesh-test-") as directory:
         bed = Testbed(deployment, Shell(Path(directory, "checks"), deployment.checkpoint), settings, report)
@@ -106,19 +95,19 @@ async def _run_scenarios(deployment: Deployment, plan: Plan, settings: Settings,
             report.warnings.append(
                 "the check causes no TCP traffic in this project; does it call the right address?"
             )
-        if plan.tests_control_plane:
+        if settings.tests_control_plane:
             scenarios = control_plane_scenarios(deployment, report.graph)
         else:
             scenarios = application_scenarios(deployment, report.graph, settings.latency_s)
-        scenarios = select(scenarios, plan.patterns, settings.excluded)
+        scenarios = select(scenarios, settings.patterns, settings.excluded)
         report.not_run = [scenario.name for scenario in scenarios]
-        _announce(report, scenarios, plan)
+        _announce(report, scenarios, settings)
         _announce_precautions(bed)
-        if plan.is_dry_run:
+        if settings.is_dry_run:
             return
         try:
             await _run_with_progress(runner, scenarios, bed)
-            await _confirm_findings(runner, scenarios, bed, is_selection=bool(plan.patterns))
+            await _confirm_findings(runner, scenarios, bed)
         finally:
             for (_, former), (_, current) in deployment.forwarders.moves.items():
                 report.warnings.append(f"the published port {former} has changed, and is now {current}")
@@ -144,14 +133,12 @@ def _planned_s(scenario: Scenario, bed: Testbed) -> float:
     )
 
 
-async def _confirm_findings(
-    runner: Runner, scenarios: Sequence[Scenario], bed: Testbed, *, is_selection: bool
-) -> None:
+async def _confirm_findings(runner: Runner, scenarios: Sequence[Scenario], bed: Testbed) -> None:
     doubtful = doubtful_scenarios(bed.report.results, bed.report.graph, bed.settings.optional)
     for scenario in scenarios:
         # In a selection, most findings have only one scenario, and the user is already repeating it.
         # But the control plane is never blamed for a single sample.
-        if scenario.name in doubtful and not (is_selection and scenario.target.service):
+        if scenario.name in doubtful and not (bed.settings.patterns and scenario.target.service):
             await _show("again, to rule out chance", runner.repeat, scenario)
 
 
@@ -185,19 +172,19 @@ async def _limitations(deployment: Deployment) -> list[str]:
     return sorted(set(warnings))
 
 
-def _announce(report: Report, scenarios: Sequence[Scenario], plan: Plan) -> None:
+def _announce(report: Report, scenarios: Sequence[Scenario], settings: Settings) -> None:
     for call in report.graph.calls:
         print(
             f"  {call.caller} -> {call.callee}:{call.port}{' (also without the check)' if call.is_background else ''}"
         )
     disturbed = sorted({service for scenario in scenarios for service in scenario.services})
-    if plan.tests_control_plane:
+    if settings.tests_control_plane:
         disturbed.insert(0, "the control plane")
     kinds = dict.fromkeys(scenario.name.partition(":")[0] for scenario in scenarios)
     print(f"The test will target {', '.join(disturbed)}, with these faults: {', '.join(kinds)}.")
     print("It restarts services if the application does not recover. Data in memory can be lost.")
     print("It deletes no volume, and Ctrl-C undoes all faults.", flush=True)
-    if plan.is_dry_run:
+    if settings.is_dry_run:
         for scenario in scenarios:
             print(f"  {scenario.name}: {scenario.description}")
 

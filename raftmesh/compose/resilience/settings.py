@@ -1,7 +1,7 @@
 """The user's choices for a test, and the limits that follow from them and from the check's duration. Pure."""
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -30,12 +30,13 @@ class Limits(NamedTuple):
 
 @dataclass(frozen=True)
 class Settings:
-    """The user's commands and time limits for a resilience test. A limit that is None is derived.
+    """The user's commands, scenarios and time limits for a resilience test. A limit that is None is derived.
 
     Attributes:
         excluded: The services that are neither disturbed nor restarted.
         optional: The services without which the check should succeed.
         is_serial: The check cannot run beside itself.
+        is_dry_run: The scenarios that `patterns` select are only listed.
     """
 
     check: Command
@@ -50,6 +51,10 @@ class Settings:
     excluded: Collection[str]
     optional: Collection[str]
     is_serial: bool
+    patterns: Sequence[str]
+    tests_control_plane: bool
+    base_image: str
+    is_dry_run: bool
 
     def limits(self, *, usual_s: float, response_s: float = 0.0) -> Limits:
         """Return the limits for a check.

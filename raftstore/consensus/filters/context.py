@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from raftstore.consensus.core import Core
 from raftstore.consensus.filters.messages import Message
-from raftstore.consensus.journal import Journal
 from raftstore.consensus.raft_config import RaftConfig
+from raftstore.log.wal import Wal
 
 NEVER = float("-inf")
 
@@ -24,7 +24,7 @@ class Context:
     """
 
     core: Core
-    journal: Journal
+    journal: Wal
     config: RaftConfig
     clock: Callable[[], float]
     send: Callable[[str, Message], None]

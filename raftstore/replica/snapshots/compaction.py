@@ -128,7 +128,7 @@ class Compactor:
         began, covered_bytes = self._driver.clock(), self._bytes
         voters = node.voters_at(index)
         pace = self._procedures.pace(SHARE)
-        await self._paced(pace, state.compute_digest())
+        await self._procedures.run_paced(pace, state.compute_digest())
         header = snapshot.header_of(state, term=term, voters=voters, cluster_id=self._cluster_id, index=index)
         name = snapshot.snapshot_name(index)
         self._writing = {name}
@@ -145,11 +145,6 @@ class Compactor:
             "wrote a snapshot at index %d: %d bytes in %.1f s", index, size, self._driver.clock() - began
         )
         return index
-
-    async def _paced(self, pace: Pace, steps: Iterable[object]) -> None:
-        for _ in pace.timed(steps):
-            if pause_s := pace.pause_s():
-                await self._procedures.sleep(pause_s)
 
     async def _drop(self, index: int, at_least: int = 0) -> None:
         """Delete log entries below `index`, except for the last ones and those that transfers need.

@@ -17,7 +17,7 @@ from functools import partial
 import google_crc32c
 
 from raftstore import limits
-from raftstore.consensus.core import SnapshotMeta
+from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.consensus.node import Node
 from raftstore.driver.interface import Lane, Send
 from raftstore.driver.procedures import Procedure, Procedures, Promise, Signal, Steps
@@ -226,9 +226,9 @@ class Receiver:
                 await current.more.wait()
                 continue
             data = await self._blocking(partial(self._disk.read_at, offer.part, at, size))
-            for _ in pace.timed(snapshot.read_in_slices(data, current.reader, _SLICE_BYTES)):
-                if pause_s := pace.pause_s():
-                    await self._procedures.sleep(pause_s)
+            await self._procedures.run_paced(
+                pace, snapshot.read_in_slices(data, current.reader, _SLICE_BYTES)
+            )
             at += len(data)
             # Show the leader that this replica is alive, even when everything has been sent. Not before the rest has
             # been requested: the leader would take this offset for the request, and start at the wrong one.
@@ -253,10 +253,7 @@ class Receiver:
         await self._installed(header.index)
         if installed:
             log.info("installed the snapshot at %d", header.index)
-            pace = self._procedures.pace(SHARE)
-            for _ in pace.timed(old):
-                if pause_s := pace.pause_s():
-                    await self._procedures.sleep(pause_s)
+            await self._procedures.run_paced(self._procedures.pace(SHARE), old)
 
     # --- private ----------------------------------------------------------------------------------
 

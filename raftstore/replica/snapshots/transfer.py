@@ -35,14 +35,6 @@ class Transfers:
         self.sender = sender
         self.receiver = receiver
 
-    def needed(self, peer: str) -> None:
-        """Offer a snapshot to a peer whose next log entry is compacted (see `Sender.needed`)."""
-        self.sender.needed(peer)
-
-    def held(self) -> dict[str, int]:
-        """Return the snapshot files that running or resumable transfers need, each with its log index."""
-        return self.sender.held()
-
     def frame(self, peer: str, name: str, frame: tuple[Value, ...]) -> bool:
         """Process a frame of this protocol; returns False for others. Raises ValueError if it is malformed."""
         match frame:

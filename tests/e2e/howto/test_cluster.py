@@ -19,7 +19,8 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("curl"), reason="needs curl"),
 ]
 
-NETWORK = Network(5, subnet="10.0.0")
+HOSTS = 5
+NETWORK = Network(HOSTS, subnet="10.0.0")
 CLEAN = "0 errors, 0 warnings\n"
 
 
@@ -28,7 +29,11 @@ async def shell(machines_directory: Path) -> AsyncIterator[Terminal]:
     # It is the terminal's XDG_RUNTIME_DIR, which must be private.
     os.chmod("/run", 0o700)
     async with NETWORK:
-        yield Terminal(os.getpid(), machines_directory)
+        terminal = Terminal(os.getpid(), machines_directory)
+        yield terminal
+        # A replica that still ran would create its log again while the directory is being deleted.
+        for host in range(1, HOSTS + 1):
+            power_off(terminal, host)
 
 
 def on(host: int, script: str) -> str:

@@ -110,16 +110,21 @@ async def meaning(kumactl: Real, address: str):
     async def has_selected_its_proxy():
         return (await printed("get", "meshservice", "api"))["status"]["dataplaneProxies"].get("total") == 1
 
+    async def read_outbounds():
+        async with aiohttp.ClientSession() as session:
+            layout = await (await session.get(f"{address}/meshes/default/dataplanes/web-1/_layout")).json()
+        return layout["outbounds"]
+
     await eventually(has_selected_its_proxy, "the service has its proxy")
-    async with aiohttp.ClientSession() as session:
-        layout = await (await session.get(f"{address}/meshes/default/dataplanes/web-1/_layout")).json()
+    # Another of Kuma's loops allocates the service's address, and its layouts come from a cache.
+    outbounds = await eventually(read_outbounds, "the proxy has outbounds")
     selected = await printed("inspect", "meshcircuitbreaker", "sample")
     tagged = await printed("inspect", "dataplanes", "--tag", "kuma.io/display-name=api-1")
     return {
         "specs": [
             (await printed("get", document["type"].lower(), "sample"))["spec"] for document in POLICIES
         ],
-        "outbounds": [outbound["kri"] for outbound in layout["outbounds"]],
+        "outbounds": [outbound["kri"] for outbound in outbounds],
         "selected": [item["name"] for item in selected["items"]],
         "tagged": [item["name"] for item in tagged["items"]],
     }

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST

@@ -8,10 +8,10 @@ import aiohttp
 import pytest
 
 from chaos.commands import missing
+from chaos.harness.api_client import FAILURES
 from chaos.harness.clusters import PROXY_PORT, Cluster
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.cluster import HOST
 from raftmesh.demo.processes import Process

@@ -12,11 +12,11 @@ import grpc.aio
 import pytest
 from aiohttp import web
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.otel.exporter import METHODS
 from dp.ports import free_ports
 from raftmesh.demo.cluster import HOST

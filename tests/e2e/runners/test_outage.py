@@ -18,11 +18,11 @@ import jwt
 import pytest
 import yaml
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp import encrypted_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.adoption import left_running

@@ -14,12 +14,12 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.clusters import Cluster
 from chaos.harness.kuma import RAFTMESH
 from chaos.harness.mesh import MeshHarness
 from chaos.waiting import eventually
 from cp.auth.tokens import unverified_claims
-from cp.net.api_client import FAILURES
 from raftmesh.demo.cluster import HOST
 from tests.support.dp.dns.queries import ask, query
 from tests.support.kuma_markers import with_kuma

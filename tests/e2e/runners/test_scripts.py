@@ -7,10 +7,10 @@ from typing import Any
 import aiohttp
 import pytest
 
+from chaos.harness.api_client import FAILURES
 from chaos.harness.mesh import MeshHarness
 from chaos.trials import RigFailed
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from tests.support.kuma_markers import needs_kuma
 from tests.support.runners.collectors import collectors
 from tests.support.runners.proxies import INBOUND_PORT, runner, start_mesh

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from raftmesh.cli import main
+from raftmesh.cli import main, root
 from tests.support.cp.worker import Api
 
 HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request"
@@ -58,15 +58,14 @@ cli.run_program()
 
 
 @pytest.mark.parametrize("arguments", [[], ["-h"], ["--help"]])
-def test_the_programs_help_imports_no_command_and_equals_the_help_that_click_prints(
+def test_the_programs_help_imports_no_command_and_has_the_summary_of_each(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert imported_by(RUN, *arguments) & {*HEAVY.split(), "mesh.kinds", "urllib3"} == set()
     assert main(arguments) == 0
-    replayed = capsys.readouterr().out
-    # With a further flag, click parses the command line, and asks each command for its summary.
-    assert main(["--help", "--help"]) == 0
-    assert replayed == capsys.readouterr().out
+    text = " ".join(capsys.readouterr().out.split())
+    for name, command in root.commands.items():
+        assert f" {name} {command.short_help} " in text
 
 
 @pytest.mark.slow

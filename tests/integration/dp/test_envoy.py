@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dp.conditions import HostMonitor
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.errors import BadInput, EnvoyFailed
@@ -21,6 +22,10 @@ OPTIONS = Options(cp_addresses=("https://a:1",), name="n", mesh="m", concurrency
 def bootstrap(directory: Path) -> bytes:
     admin = {"address": {"pipe": {"path": str(directory / "admin.sock")}}}
     return yaml.safe_dump({"node": {"id": "m.n", "cluster": "c"}, "admin": admin}).encode()
+
+
+async def no_deregistration(timeout_s: float) -> bool:
+    return False
 
 
 def test_the_bundled_envoy_is_found_and_tells_its_version() -> None:
@@ -43,7 +48,9 @@ async def test_an_envoy_starts_serves_and_drains(tmp_path: Path) -> None:
     admin = Admin(admin_address(bootstrap(tmp_path)))
     stopping: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     command = command_line(find_envoy(""), config, OPTIONS)
-    running = asyncio.create_task(supervise(lambda: Envoy.start(command), admin, stopping))
+    running = asyncio.create_task(
+        supervise(lambda: Envoy.start(command), admin, stopping, 0, no_deregistration, HostMonitor())
+    )
     async with asyncio.timeout(60):
         while not await admin.is_live():
             await asyncio.sleep(0)
@@ -67,7 +74,7 @@ async def test_core_dumps_are_disabled_for_envoy_when_it_is_being_stopped(tmp_pa
         limits.append(resource.prlimit(envoy.pid, resource.RLIMIT_CORE))
         return False
 
-    running = asyncio.create_task(supervise(start, admin, stopping, deregister=deregister))
+    running = asyncio.create_task(supervise(start, admin, stopping, 0, deregister, HostMonitor()))
     async with asyncio.timeout(60):
         while not await admin.is_live():
             await asyncio.sleep(0)
@@ -82,7 +89,9 @@ async def test_an_envoy_that_was_killed_is_started_again(tmp_path: Path) -> None
     admin = Admin(admin_address(bootstrap(tmp_path)))
     stopping: asyncio.Future[float] = asyncio.get_running_loop().create_future()
     command = command_line(find_envoy(""), config, OPTIONS)
-    running = asyncio.create_task(supervise(lambda: Envoy.start(command), admin, stopping))
+    running = asyncio.create_task(
+        supervise(lambda: Envoy.start(command), admin, stopping, 0, no_deregistration, HostMonitor())
+    )
     async with asyncio.timeout(60):
         while not await admin.is_live():
             await asyncio.sleep(0)
@@ -107,7 +116,9 @@ async def test_the_supervisor_gives_up_on_an_envoy_that_keeps_exiting(
     async with asyncio.timeout(60):
         with pytest.raises(EnvoyFailed, match="status"):
             command = command_line(find_envoy(""), config, OPTIONS)
-            await supervise(lambda: Envoy.start(command), admin, stopping)
+            await supervise(
+                lambda: Envoy.start(command), admin, stopping, 0, no_deregistration, HostMonitor()
+            )
 
 
 async def test_a_missing_binary_is_an_error_with_its_reason() -> None:

@@ -238,6 +238,20 @@ async def test_meshaccesslog_of_one_caller(mesh: Services) -> None:
         await logged(paths[1])
 
 
+async def test_the_default_access_log_of_an_inbound_names_the_caller(mesh: Services) -> None:
+    path = mesh.directory / "logs" / "default.log"
+    config = {"backends": [{"type": "File", "file": {"path": str(path)}}]}
+
+    async def logged() -> bool:
+        await mesh.request(mesh.ports.v1)
+        await mesh.says(mesh.ports.lines)
+        text = path.read_text() if path.exists() else ""
+        return f'"{WEB_ID}' in text and f"({WEB_ID}" in text
+
+    async with mesh.policy("MeshAccessLog", {"rules": [{"default": config}]}):
+        await eventually(logged, "a request and a connection name their caller", DEADLINE_S)
+
+
 async def serials(mesh: Services, proxy: str) -> set[str]:
     """The numbers of the certificates that a proxy holds; a listener that drains may keep an old one."""
     _, text = await mesh.proxies[proxy].admin.request("GET", "/certs")

@@ -13,10 +13,9 @@ import pytest
 import yaml
 
 from chaos import builders
+from chaos.harness.api_client import FAILURES, ApiClient
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
-from cp.process.extensions import all_routes
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
@@ -24,6 +23,7 @@ from raftmesh.demo.cluster import HOST, Cluster, Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import stop_all
 from raftmesh.demo.traffic import Traffic
+from scripts.reference.routes import all_routes
 from tests.support.process.fixtures import default_mesh, init_mesh, ready
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]

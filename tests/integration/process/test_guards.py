@@ -18,8 +18,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from chaos.builders import policy
+from chaos.harness.api_client import FAILURES
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, Cluster

@@ -4,10 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from chaos.standalone_store import Exit
 from raftstore.errors import Unavailable
-from raftstore.service.store_process import Exit
 from raftstore.types import Key, Put, Txn
 from tests.support.process.cluster import Cluster, corrupt
+from tests.support.raftstore.lost_disk import set_data_aside
 
 pytestmark = [pytest.mark.slow, pytest.mark.process]
 
@@ -35,7 +36,8 @@ async def test_a_corrupt_replica_is_rebuilt_and_votes_again(tmp_path: Path) -> N
         corrupt(segment, segment.stat().st_size // 2)
         broken.start()
         assert broken.wait() == Exit.CORRUPT
-        broken.start(recover_from_peers=True)
+        set_data_aside(broken.data_dir)
+        broken.start()
 
         async def votes() -> bool:
             return "is a voter again" in broken.log(1000)
@@ -62,7 +64,8 @@ async def test_a_rebuilt_replica_does_not_vote_while_only_one_peer_is_up(tmp_pat
         await cluster.caught_up()
         for node in (leader, lost):
             node.kill()
-        lost.start(recover_from_peers=True)
+        set_data_aside(lost.data_dir)
+        lost.start()
         left = next(node for node in cluster.running() if node is not lost)
 
         async def noticed() -> bool:

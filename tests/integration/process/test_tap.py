@@ -15,8 +15,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.harness.api_client import FAILURES
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.envoy.process import find_envoy
 from dp.ports import free_ports
 from raftmesh.demo.client import Api

@@ -15,8 +15,8 @@ import pytest_asyncio
 import yaml
 
 from chaos.fault_proxy import FaultProxy
+from chaos.harness.api_client import FAILURES
 from chaos.waiting import eventually
-from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Cluster, Replica

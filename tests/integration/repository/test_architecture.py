@@ -124,20 +124,19 @@ def test_cli_commands_use_typed_endpoints_instead_of_raw_api_calls() -> None:
         for path in (ROOT / "raftmesh/cli").rglob("*.py")
         for route in re.findall(r'\.call\(\s*"(\w+)",\s*"([^"]+)"', path.read_text())
     }
-    # Migrations forward operations that they have already encoded.
-    assert declared & called == {("POST", "/transactions")}
+    assert declared and called
+    assert declared & called == set()
 
 
 def test_commands_send_requests_only_through_the_client() -> None:
-    clients = ("aiohttp", "urllib3", "urllib.request", "http.client", "cp.net.api_client")
+    clients = ("aiohttp", "urllib3", "urllib.request", "http.client")
     users = {
         str(path.relative_to(ROOT))
         for folder in ("cli", "client")
         for path in (ROOT / "raftmesh" / folder).rglob("*.py")
         if any(name.startswith(clients) for name in imported(path))
     }
-    # The demo runs its replicas from an event loop.
-    assert users - {"raftmesh/cli/processes/zone_demo.py"} == {"raftmesh/client/transport.py"}
+    assert users == {"raftmesh/client/transport.py"}
 
 
 @pytest.mark.parametrize(
@@ -198,7 +197,7 @@ def test_the_worker_finds_every_controller() -> None:
 def test_a_control_plane_without_kubernetes_imports_nothing_of_it() -> None:
     program = (
         "import sys, raftmesh.cli; from cp.process import worker; list(worker.discover(worker.CONTROLLER_PACKAGES));"
-        "from cp.process.extensions import all_routes; all_routes();"
+        "from scripts.reference.routes import all_routes; all_routes();"
         "print(sorted({name.split('.')[0] for name in sys.modules} & {'kube', 'lightkube', 'httpx2'}))"
     )
     assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "[]\n"
@@ -374,11 +373,9 @@ def test_the_api_has_only_declared_routes() -> None:
 
 
 def test_only_the_fetch_module_sends_outgoing_http_requests() -> None:
-    """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
+    """cp/net/fetch.py has the limits, and follows no redirect."""
     sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
-    assert _modules_with(sending, "cp", "observe", "kds", "xds") - {"cp/net/api_client.py"} == {
-        "cp/net/fetch.py"
-    }
+    assert _modules_with(sending, "cp", "observe", "kds", "xds") == {"cp/net/fetch.py"}
 
 
 def test_every_module_with_grpc_keepalives_sets_the_http2_ping_timeout() -> None:

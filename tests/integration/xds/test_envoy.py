@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.waiting import eventually
 from dp.ports import free_port
 from tests.support.xds.envoy_rig import PROMPT_S, Journal, rig, unknown_filter
 from tests.support.xds.fixtures import cluster, endpoints, listener, route
 from xds.protocol.effects import Nacked, Send
-from xds.server.ads_server import AdsServer
 from xds.types import CLUSTER, LISTENER
 
 pytestmark = [pytest.mark.envoy, pytest.mark.process]
@@ -32,7 +32,7 @@ async def test_after_a_restart_of_the_control_plane_nothing_is_sent_again(tmp_pa
         await mesh.acked(LISTENER, 1)
         await mesh.server.stop(0)
         journal = Journal()
-        server = AdsServer(mesh.source, admit_all(), observers=[journal])
+        server = ListeningAdsServer(mesh.source, admit_all(), observers=[journal])
         await server.start(f"127.0.0.1:{mesh.ads_port}")
         try:
 
@@ -64,7 +64,7 @@ async def test_a_cluster_changed_while_envoy_was_away_is_acknowledged_at_once(tm
         mesh.source.put(cluster("backend", connect_timeout=3))
         journal = mesh.journal
         journal.effects.clear()
-        server = AdsServer(mesh.source, admit_all(), observers=[journal])
+        server = ListeningAdsServer(mesh.source, admit_all(), observers=[journal])
         await server.start(f"127.0.0.1:{mesh.ads_port}")
         try:
 

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 from playwright.async_api import Browser, Locator, Page, Request, expect
 
+from chaos.waiting import eventually
 from tests.support.gui import chromium
 
 DEADLINE_MS = 60_000
@@ -57,10 +58,16 @@ class Visitor:
     async def open(self, address: str = "") -> None:
         self._network_has_changed = False
         await self.page.goto(f"{self._base}/gui#/{address}")
-        # Chromium aborts its requests, even to loopback, when another test adds a network to this machine.
-        if self._network_has_changed:
-            await self.page.reload()
+        await eventually(self._has_started, "the page starts", DEADLINE_MS / 1000)
         await self.settled()
+
+    async def _has_started(self) -> bool:
+        # Chromium aborts its requests, even to loopback, when another test adds a network to this machine.
+        # The page imports its views after the load event, so that can still happen then.
+        if self._network_has_changed:
+            self._network_has_changed = False
+            await self.page.reload()
+        return await self.main.is_visible()
 
     async def settled(self) -> None:
         """Wait until the view of the present address has all its data."""

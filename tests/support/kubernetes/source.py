@@ -20,11 +20,12 @@ from kube.api.client import Api, ApiFailure
 from kube.api.objects import NAMESPACE, SECRET, SERVICE, ApiKind
 from kube.gateway_api.objects import HTTP_ROUTE
 from kube.injection import api_server_calls
-from kube.resources.crds import CUSTOM_KINDS, definitions
+from kube.resources.crds import CUSTOM_KINDS
 from kube.resources.gateway_instances import GATEWAY_INSTANCE
 from mesh.records import KUBERNETES_COPIED
 from mesh.resource import Resource
 from raftmesh_base.json_types import Json
+from scripts.reference.crds import definitions
 from tests.support.cp import worker
 from tests.support.kubernetes.cluster import Kubernetes
 from tests.support.kubernetes.custom_resources import ALL, custom, timeout

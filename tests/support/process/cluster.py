@@ -35,7 +35,7 @@ DEADLINE_S = 30.0
 class StoreProcess:
     """One replica's process. `settings` go into its StoreConfig. code: the checkout that it runs."""
 
-    module = "raftstore.service.store_process"
+    module = "chaos.standalone_store"
     python = sys.executable
     code = ROOT
 

@@ -1,13 +1,15 @@
 """One node on a virtual clock, whose peers are the test itself: messages in, messages out."""
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from chaos.memory.disk import MemoryDisk
+from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.consensus.filters.messages import BadMessage
-from raftstore.consensus.node import Node, SnapshotMeta
+from raftstore.consensus.node import Node
 from raftstore.consensus.raft_config import RaftConfig
+from raftstore.errors import DiskFull
 from raftstore.log.wal import Wal
 
 type Message = dict[str, Any]
@@ -24,6 +26,20 @@ class Echo:
         return f"applied {index}"
 
 
+class PromptWal(Wal):
+    """Writes term and vote at once, in place of a replica's group commit, which also reports a full disk."""
+
+    on_full: Callable[[str], None]
+
+    def setCurrentTerm(self, term: int, vote: str | None) -> None:
+        super().setCurrentTerm(term, vote)
+        try:
+            if not self.hard_state_durable:
+                self.flush()
+        except DiskFull as error:
+            self.on_full(str(error))
+
+
 class LoneNode:
     """Node `A` of `voters`; all peers are up. Syncs happen when the test says so."""
 
@@ -38,7 +54,7 @@ class LoneNode:
     ) -> None:
         self.now = 100.0
         self.disk = disk or MemoryDisk()
-        self.wal = Wal.open(self.disk, cluster_id="lone", node_id="A")
+        self.wal = PromptWal.open(self.disk, cluster_id="lone", node_id="A")
         self.machine = Echo()
         self.config = config or RaftConfig()
         self.node = Node(
@@ -49,9 +65,10 @@ class LoneNode:
             config=self.config,
             clock=lambda: self.now,
             rng=random.Random(1),
-            observers=observers,
             snapshot=snapshot,
         )
+        self.wal.on_full = self.node.pause_writes
+        self.node.set_observers(observers)
         for peer in [*voters, *observers]:
             if peer != "A":
                 self.node.peer_up(peer)

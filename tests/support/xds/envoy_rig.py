@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.waiting import eventually
 from dp.ports import free_port
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
 from tests.support.xds.real_envoy import Envoy, bootstrap, running, upstream
 from xds.proto import msg
 from xds.protocol.effects import Acked, Effect
-from xds.server.ads_server import AdsServer
 from xds.server.stream import Observer, Stream
 from xds.types import Encoded
 
@@ -43,7 +43,7 @@ class Journal:
 class Rig:
     source: StaticSource
     journal: Journal
-    server: AdsServer
+    server: ListeningAdsServer
     envoy: Envoy
     ads_port: int
     port: int
@@ -78,7 +78,7 @@ async def rig(
             listener("in", port, "r"),
             route("r", "backend"),
         )
-        server = AdsServer(source, admit_all(), observers=[journal, *observers])
+        server = ListeningAdsServer(source, admit_all(), observers=[journal, *observers])
         ads_port = await server.start("127.0.0.1:0")
         stack.push_async_callback(server.stop, 0)
         config = bootstrap(ads_port, free_port(), "default.dp-1", api_type)

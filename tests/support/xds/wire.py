@@ -14,6 +14,7 @@ import grpc.aio
 
 from chaos.fake_envoy import END_OF_STREAM
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from tests.support.xds.fixtures import StaticSource
 from tests.support.xds.playbook import NODE
 from xds.encode import encode
@@ -22,7 +23,7 @@ from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect, Send
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
-from xds.server.ads_server import DELTA_METHOD, SERVICE, SOTW_METHOD, AdsServer
+from xds.server.ads_server import DELTA_METHOD, SERVICE, SOTW_METHOD
 from xds.types import RUNTIME, Delta, Snapshot
 
 DEADLINE_S = 60.0
@@ -53,7 +54,7 @@ class Wire:
         self._loop = loop
         self._sotw = sotw
         self._source = StaticSource(known=False)
-        self._server = AdsServer(self._source, admit_all())
+        self._server = ListeningAdsServer(self._source, admit_all())
         self._call: Any = None
         self._asked = 0
         self._nonce = ""

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from dp.discovery.known_replicas import KnownReplicas
 from dp.discovery.polling import Listing
 
@@ -25,5 +27,5 @@ def test_saved_replica_addresses_are_ignored_if_the_ca_or_configured_address_cha
 def test_listings_of_the_same_replicas_in_another_order_are_alike() -> None:
     listing = Listing((FIRST, SECOND), refresh_s=2, ca="ca")
     assert listing.is_like(Listing((SECOND, FIRST), refresh_s=2.2, ca="ca"))
-    assert not listing.is_like(listing._replace(addresses=(FIRST,)))
-    assert not listing.is_like(listing._replace(ca="another ca"))
+    assert not listing.is_like(replace(listing, addresses=(FIRST,)))
+    assert not listing.is_like(replace(listing, ca="another ca"))

@@ -14,10 +14,10 @@ def test_changes_leave_all_earlier_versions_as_they_were() -> None:
         before, model = versions[-1]
         added, removed = draws.sample(range(30), 2)
         expected = model | {added: step}
-        with before.mutate() as draft:
-            draft[added] = step
-            assert draft.pop(removed, None) == expected.pop(removed, None)
-            versions.append((draft.finish(), expected))
+        draft = before.mutate()
+        draft[added] = step
+        assert draft.pop(removed, None) == expected.pop(removed, None)
+        versions.append((draft.finish(), expected))
         assert before.set(added, step).set(removed, 0).delete(removed) == Map(expected)
     for version, model in versions:
         assert dict(version.items()) == model

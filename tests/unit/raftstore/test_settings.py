@@ -1,6 +1,5 @@
 """Settings of a replica: what cannot be is named."""
 
-import json
 from typing import Any
 
 import pytest
@@ -11,11 +10,10 @@ LEAST: dict[str, Any] = {"node_id": "n1", "data_dir": "/data"}
 PEERS = {"n1": "h1:1", "n2": "h2:2", "n3": "[::1]:3"}
 
 
-def test_store_config_round_trips_through_json() -> None:
+def test_three_heartbeats_fit_into_a_short_election_timeout() -> None:
     config = StoreConfig(
         **LEAST, peers=PEERS, tls_dir="/tls", election_timeout_min_s=0.16, election_timeout_max_s=0.32
     )
-    assert StoreConfig.from_json(config.to_json()) == config
     assert config.raft().heartbeat_s * 3 <= 0.16
 
 
@@ -39,32 +37,11 @@ def test_initial_voters_are_the_peers_plus_this_node_unless_it_is_joining() -> N
         ({"peers": {"n2": "h:1"}}, "tls_dir"),
         ({"data_dir": ""}, "data_dir"),
         ({"listen": "h:70000"}, "listen"),
-        ({"snapshot_entries": 0}, "snapshot_entries: 0 must be at least 1"),
-        ({"election_timeout_min_s": 0.01}, "election_timeout_min_s = 0.01"),
-        ({"election_timeout_max_s": 0.31}, "election_timeout_max_s = 0.31"),
     ],
 )
 def test_invalid_settings_are_rejected_with_the_reason(changed: dict[str, Any], why: str) -> None:
     with pytest.raises(BadConfig, match=why):
         StoreConfig(**LEAST | changed)
-
-
-@pytest.mark.parametrize(
-    ("text", "why"),
-    [
-        ("{", "not JSON"),
-        ("[]", "must be a JSON object"),
-        ("{}", "node_id: must be set"),
-        (json.dumps(LEAST | {"size": 3}), "size: no such setting"),
-        (json.dumps(LEAST | {"snapshot_entries": "3"}), "'3' is not of type int"),
-        (json.dumps(LEAST | {"snapshot_entries": True}), "True is not of type int"),
-        (json.dumps(LEAST | {"peers": {"n2": 1}}), "is not of type Mapping"),
-        (json.dumps(LEAST | {"recover_from_peers": True}), "recover_from_peers: there are no peers"),
-    ],
-)
-def test_invalid_json_config_is_rejected_with_the_reason(text: str, why: str) -> None:
-    with pytest.raises(BadConfig, match=why):
-        StoreConfig.from_json(text)
 
 
 def test_host_port_addresses_are_parsed_and_malformed_ones_rejected() -> None:

@@ -20,9 +20,9 @@ from mesh.policy.elements import elements_of
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
-from xds.engine import DerivationFailed, Engine, Query
+from xds.engine import Engine, Query
 from xds.envoy.explain.config_dump import render
-from xds.envoy.explain.dependencies import find_item, find_within, within
+from xds.envoy.explain.dependencies import find_item, find_within, result_or_none, within
 from xds.envoy.explain.json_paths import ABSENT, Path, counterpart, normalize_path, value_at
 from xds.envoy.limits import CAUSES_MAX, CAUSES_MIN, EXPLAINED_BYTES_MAX
 from xds.envoy.resources.backends import Item as PlanItem
@@ -175,13 +175,7 @@ class Probe:
 
     def _derive(self) -> Encoded | None:
         item = self._find()
-        if item is None:
-            return None
-        try:
-            encoded: Encoded | None = self.engine.get(item.query.derivation, *item.query.args)
-        except DerivationFailed:
-            return None
-        return encoded
+        return None if item is None else result_or_none(self.engine, item.query)
 
     def _json(self, encoded: Encoded | None) -> Any:
         if encoded is None:

@@ -1,16 +1,12 @@
 """Render a proxy's Envoy configuration for the API's `_config` endpoint, optionally with shadow policies."""
 
 import base64
-from collections.abc import Mapping
 from typing import Any
 
 from mesh import naming
 from raftmesh_base.json_types import Json
 from xds import proto
-from xds.engine import DerivationFailed, Engine
 from xds.envoy.observability.admin import ADMIN_SECRET
-from xds.envoy.plans.sidecar import sidecar_plan
-from xds.model.inputs.client import Client
 from xds.redaction import redact_message
 from xds.types import LISTENER, SECRET, Encoded, Snapshot
 
@@ -71,35 +67,3 @@ _HIDDEN = {
     ("tlsCertificate", "privateKey"): "KEY",
     ("validationContext", "trustedCa"): "CA",
 }
-
-
-def derive_snapshot(
-    engine: Engine, mesh: str, name: str, client: Client, secrets: Mapping[str, Encoded] | None = None
-) -> Snapshot | None:
-    """Derive a proxy's configuration once; None if its Dataplane or Mesh does not exist.
-
-    Resources whose derivation fails are omitted.
-
-    Args:
-        secrets: The secrets from the proxy's identity provider, which are added to the result.
-
-    Raises:
-        DerivationFailed: The plan or one of its groups cannot be derived.
-    """
-    plan = engine.get(sidecar_plan, mesh, name, client)
-    if plan is None:
-        return None
-    items = [*plan.items]
-    for group in plan.groups:
-        items.extend(engine.get(group.derivation, *group.args))
-    result: dict[str, dict[str, Encoded]] = {}
-    for item in items:
-        try:
-            resource = engine.get(item.query.derivation, *item.query.args)
-        except DerivationFailed:
-            continue
-        if resource is not None:
-            result.setdefault(item.type_url, {}).setdefault(item.name, resource)
-    if secrets:
-        result.setdefault(SECRET, {}).update(secrets)
-    return result

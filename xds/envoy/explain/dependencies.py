@@ -5,11 +5,12 @@ descends from the plan to the deepest derivation whose result still lists the re
 arguments, so its direct and transitive reads are the resource's dependencies.
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Derivation, IndexKey, Key
+from xds.engine.node import Reads
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.resources.backends import Item
 
@@ -33,11 +34,9 @@ def explain(engine: Engine, plan: Query, type_url: str, name: str) -> Explanatio
     path = path_to(engine, plan, type_url, name)
     if path is None:
         return None
-    keys: dict[Key, None] = {}
-    index_keys: dict[IndexKey, None] = {}
-    seen: set[Query] = set()
-    for query in path[-2:]:
-        _collect(engine, query, keys, index_keys, seen)
+    below = reads_below(engine, path[-2:]).values()
+    keys = dict.fromkeys(key for reads in below for key in reads.keys)
+    index_keys = dict.fromkeys(key for reads in below for key in reads.index_keys)
     return Explanation(tuple(keys), tuple(index_keys), tuple(query.derivation.name for query in path))
 
 
@@ -92,14 +91,17 @@ def item_names(engine: Engine, plan: Query) -> set[tuple[str, str]]:
     return names
 
 
-def queries_below(engine: Engine, queries: Iterable[Query]) -> set[Query]:
-    """Return the given queries and their transitive dependencies."""
-    keys: dict[Key, None] = {}
-    index_keys: dict[IndexKey, None] = {}
-    seen: set[Query] = set()
-    for query in queries:
-        _collect(engine, query, keys, index_keys, seen)
-    return seen
+def reads_below(engine: Engine, queries: Sequence[Query]) -> dict[Query, Reads]:
+    """Return the reads of the given queries and of their transitive dependencies, depth first."""
+    below: dict[Query, Reads] = {}
+    waiting = list(reversed(queries))
+    while waiting:
+        query = waiting.pop()
+        if query not in below:
+            result_or_none(engine, query)  # only a query that has run has reads
+            below[query] = engine.reads_of(query)
+            waiting += reversed(below[query].queries)
+    return below
 
 
 def path_to(engine: Engine, plan: Query, type_url: str, name: str) -> list[Query] | None:
@@ -119,20 +121,20 @@ def path_to(engine: Engine, plan: Query, type_url: str, name: str) -> list[Query
 
 
 def _groups(engine: Engine, plan: Query) -> tuple[Query, ...]:
-    value = _value(engine, plan)
+    value = result_or_none(engine, plan)
     return value.groups if isinstance(value, ProxyPlan) else ()
 
 
-def _value(engine: Engine, query: Query) -> object:
+def result_or_none(engine: Engine, query: Query) -> Any:
+    """Return a query's result; None if its derivation fails."""
     try:
-        value: object = engine.get(query.derivation, *query.args)
+        return engine.result(query)
     except DerivationFailed:
         return None
-    return value
 
 
 def _items(engine: Engine, query: Query) -> tuple[object, ...]:
-    value = _value(engine, query)
+    value = result_or_none(engine, query)
     if isinstance(value, ProxyPlan):
         return value.items
     return value if isinstance(value, tuple) else ()
@@ -151,21 +153,3 @@ def _dependency_listing(engine: Engine, query: Query, item: Item) -> Query | Non
         if item in _items(engine, used):
             return used
     return None
-
-
-def _collect(
-    engine: Engine,
-    query: Query,
-    keys: dict[Key, None],
-    index_keys: dict[IndexKey, None],
-    seen: set[Query],
-) -> None:
-    if query in seen:
-        return
-    seen.add(query)
-    _value(engine, query)
-    reads = engine.reads_of(query)
-    keys.update(dict.fromkeys(reads.keys))
-    index_keys.update(dict.fromkeys(reads.index_keys))
-    for used in reads.queries:
-        _collect(engine, used, keys, index_keys, seen)

@@ -78,7 +78,9 @@ def _compare_lists(before: list[Any], after: list[Any], path: str) -> Iterator[O
 def _aligned(before: Sequence[Any], after: Sequence[Any]) -> list[tuple[int, int]]:
     """The index pairs of a longest common subsequence, in order. For long lists: of equal beginnings and ends only."""
     if len(before) * len(after) > ALIGNED_MAX:
-        return _equal_ends(before, after)
+        start, end = equal_ends(before, after)
+        tail = [(len(before) - n, len(after) - n) for n in range(end, 0, -1)]
+        return [(n, n) for n in range(start)] + tail
     width = len(after) + 1
     lengths = [[0] * width for _ in range(len(before) + 1)]
     for i in range(len(before) - 1, -1, -1):
@@ -100,11 +102,11 @@ def _aligned(before: Sequence[Any], after: Sequence[Any]) -> list[tuple[int, int
     return pairs
 
 
-def _equal_ends(before: Sequence[Any], after: Sequence[Any]) -> list[tuple[int, int]]:
+def equal_ends(before: Sequence[Any], after: Sequence[Any]) -> tuple[int, int]:
+    """Return how many elements are equal at the beginning of two lists, and how many others at their end."""
     common, start, end = min(len(before), len(after)), 0, 0
     while start < common and before[start] == after[start]:
         start += 1
     while end < common - start and before[-1 - end] == after[-1 - end]:
         end += 1
-    tail = [(len(before) - n, len(after) - n) for n in range(end, 0, -1)]
-    return [(n, n) for n in range(start)] + tail
+    return start, end

@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from difflib import SequenceMatcher
 from typing import Any, Final
 
+from xds.envoy.explain.json_diff import equal_ends, escape_key
+
 type Step = str | int
 type Path = tuple[Step, ...]
 
@@ -64,7 +66,7 @@ def _step(part: str) -> Step:
 
 def pointer(path: Path) -> str:
     """Return a path as a JSON pointer."""
-    return "".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in path)
+    return "".join("/" + escape_key(str(step)) for step in path)
 
 
 def normalize_path(path: Path, document: Any) -> Path:
@@ -112,14 +114,9 @@ def counterpart(before: Any, after: Any, path: Path) -> Any:
 
 def _same_element(before: Sequence[Any], after: Sequence[Any], index: int) -> int | None:
     """The index in `after` of the element `index` of `before`."""
-    start = 0
-    while start < min(len(before), len(after)) and before[start] == after[start]:
-        start += 1
+    start, end = equal_ends(before, after)
     if index < start:
         return index
-    end = 0
-    while end < min(len(before), len(after)) - start and before[-1 - end] == after[-1 - end]:
-        end += 1
     if index >= len(before) - end:
         return index - len(before) + len(after)
     return _paired(before[start : len(before) - end], after[start : len(after) - end], index - start, start)

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from mesh.resource import Resource
 from xds import proto
-from xds.engine import DerivationFailed, Engine, Query
+from xds.engine import Engine, Query
 from xds.engine.derivation import Key
+from xds.envoy.explain.dependencies import result_or_none
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.policies import meshtls, permission
 from xds.envoy.resources.backends import Item
@@ -92,7 +93,10 @@ class Paths:
         for query in plans:
             mesh, name, client = query.args
             assert isinstance(mesh, str) and isinstance(name, str) and isinstance(client, Client)
-            plan, facts = _result(engine, query), _result(engine, dataplane_facts.query(mesh, name))
+            plan, facts = (
+                result_or_none(engine, query),
+                result_or_none(engine, dataplane_facts.query(mesh, name)),
+            )
             if plan is None or facts is None:
                 continue
             key = ("Dataplane", mesh, name)
@@ -100,7 +104,7 @@ class Paths:
                 if item.type_url == LISTENER and (inbound := _inbound(engine, item)) is not None:
                     self.inbounds[inbound.facts.advertised, inbound.facts.port] = Server(key, inbound)
             if (paths := shared.get(plan.groups)) is None:
-                items = [item for group in plan.groups for item in _result(engine, group) or ()]
+                items = [item for group in plan.groups for item in result_or_none(engine, group) or ()]
                 paths = shared[plan.groups] = dict(_outbounds(items, _upstreams(engine, items)))
             if own := _upstreams(engine, [item for item in plan.items if item.origin == ORIGIN]):
                 paths = paths | {GATEWAY: Path("", tuple(own.values()))}
@@ -153,13 +157,6 @@ class Paths:
         return self._allows(text, inbound.mesh, inbound.security, caller.uris, upstream.sni)
 
 
-def _result(engine: Engine, query: Query) -> Any:
-    try:
-        return engine.get(query.derivation, *query.args)
-    except DerivationFailed:
-        return None
-
-
 def _model(item: Item) -> object:
     """Return the model object, such as an Inbound, from which an Envoy resource is derived before any patch."""
     query: Any = item.query.args[0] if item.query.derivation is patched_resource else item.query
@@ -178,7 +175,9 @@ def _inbound(engine: Engine, item: Item) -> Inbound | None:
 
 
 def _upstreams(engine: Engine, items: list[Item]) -> dict[str, Upstream]:
-    assignments = {item.name: _result(engine, item.query) for item in items if item.type_url == ENDPOINT}
+    assignments = {
+        item.name: result_or_none(engine, item.query) for item in items if item.type_url == ENDPOINT
+    }
     by_name = {}
     for item in items:
         if item.type_url == CLUSTER:

@@ -19,7 +19,7 @@ from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
-from xds.envoy.explain.dependencies import path_to, queries_below
+from xds.envoy.explain.dependencies import path_to, reads_below
 from xds.envoy.limits import OVERRIDES_CHECKED_MAX, PASSED_OVER_MAX
 from xds.model.inbound import Inbound
 from xds.model.inputs import policy_sets
@@ -63,7 +63,7 @@ def _served_by(probe: Probe) -> _Served:
         if isinstance(argument, Inbound):
             return _Served(inbound=(argument.facts.address, argument.facts.port))
     calls = []
-    for query in queries_below(probe.engine, path[-2:]) if path[-2] != probe.plan else ():
+    for query in reads_below(probe.engine, path[-2:]) if path[-2] != probe.plan else ():
         if query.derivation is policy_sets.destination_configs:
             calls.append(Traffic("to", with_section(str(query.args[1]), str(query.args[2]))))
         elif query.derivation is policy_sets.service_configs:

@@ -13,8 +13,8 @@ detector has no lower limit, so one error would eject an instance whose siblings
 """
 
 from mesh.naming import FAILING_HEADER
-from xds.envoy.draft import Draft, named_extension
-from xds.envoy.messages import cluster
+from xds.envoy.draft import Draft
+from xds.envoy.messages import cluster, hcm
 
 PROTOCOLS = ("http", "http2")
 """The protocols whose 4xx responses can be marked as failures. A gRPC server always responds with 200."""
@@ -34,7 +34,6 @@ BUSY_SUCCESSES = 50
 """After this many consecutive successes within a second, the other responses of that second are not examined."""
 
 _METADATA = "raftmesh"
-_LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 # Each worker thread has its own variables. The clock has whole seconds, and may be set back.
 # An application may echo a mark from its client, or relay one that it got over a TCP route, so that is removed.
 _SCRIPT = f"""\
@@ -112,7 +111,7 @@ def mark_responses(draft: Draft, *, skips_when_busy: bool = False) -> None:
     """
     threshold = BUSY_SUCCESSES if skips_when_busy else "math.huge"
     # In the listener, the filter would also see the proxy's own denials and rate limits.
-    _run_script(draft, f"local BUSY_SUCCESSES = {threshold}\n{_SCRIPT}")
+    cluster.set_upstream_filter(draft, hcm.lua_filter(f"local BUSY_SUCCESSES = {threshold}\n{_SCRIPT}"))
 
 
 def replace_marks(route_config: Draft) -> None:
@@ -126,12 +125,7 @@ def replace_marks(route_config: Draft) -> None:
 def shed_connections(draft: Draft) -> None:
     """Add an upstream filter that gracefully closes each downstream connection after its next request."""
     # Unlike a drain of the listener, this can be undone, and lets open streams run to their end.
-    _run_script(draft, _SHEDDING_SCRIPT)
-
-
-def _run_script(draft: Draft, script: str) -> None:
-    source = {"default_source_code": {"inline_string": script}}
-    cluster.set_upstream_filter(draft, named_extension("envoy.filters.http.lua", _LUA, source))
+    cluster.set_upstream_filter(draft, hcm.lua_filter(_SHEDDING_SCRIPT))
 
 
 def count_marked_responses(draft: Draft) -> None:

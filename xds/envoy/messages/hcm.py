@@ -31,6 +31,8 @@ TLS_INSPECTOR = "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector
 TLS_INSPECTOR_FILTER = "envoy.filters.listener.tls_inspector"
 GRPC_STATS = "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig"
 GRPC_STATS_FILTER = "envoy.filters.http.grpc_stats"
+LUA = "envoy.extensions.filters.http.lua.v3.Lua"
+LUA_FILTER = "envoy.filters.http.lua"
 
 # Private networks: for Envoy's header rules, clients in them are internal.
 PRIVATE_NETWORKS = (("10.0.0.0", 8), ("192.168.0.0", 16), ("172.16.0.0", 12), ("127.0.0.1", 32))
@@ -109,6 +111,11 @@ def tcp_proxy(stat_prefix: str, cluster: str, idle_s: int | None = None) -> Draf
 def kafka(stat_prefix: str) -> Draft:
     """Return a filter that counts the Kafka messages of clients and brokers, and forwards them."""
     return named_extension(KAFKA_FILTER, KAFKA, {"stat_prefix": stat_name(stat_prefix)})
+
+
+def lua_filter(code: str) -> Draft:
+    """Return an HTTP filter that runs a script."""
+    return named_extension(LUA_FILTER, LUA, {"default_source_code": {"inline_string": code}})
 
 
 def split_tcp(proxy: Draft, clusters: list[tuple[str, int]]) -> None:

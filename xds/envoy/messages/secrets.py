@@ -3,22 +3,20 @@
 from functools import lru_cache
 
 from xds.ecds.trust import trust_of
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized
+from xds.envoy.draft import encode_draft, named_extension
 from xds.model.identity.name_constraints import constrained_anchors
 from xds.model.identity.spiffe import own_trusts, trusts
 from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, keeps_connections, mesh_roots, secured_meshes
 from xds.types import SECRET, Encoded
 
 VALIDATOR = "envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig"
-SECRET_MESSAGE = "envoy.extensions.transport_sockets.tls.v3.Secret"
 
 
 def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
     """Return the secret with a certificate (PEM chain) and its private key (PEM)."""
     certificate = {"certificate_chain": {"inline_bytes": chain}, "private_key": {"inline_bytes": key}}
-    return _secret(name, {"name": name, "tls_certificate": certificate})
+    return encode_draft(SECRET, {"name": name, "tls_certificate": certificate})
 
 
 @lru_cache(maxsize=64)  # all proxies of a mesh get the same
@@ -32,11 +30,7 @@ def ca_secret(name: str, roots: bytes, *, is_spared: bool = False) -> Encoded:
 
 
 def _roots_secret(name: str, roots: bytes) -> Encoded:
-    return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
-
-
-def _secret(name: str, draft: Draft) -> Encoded:
-    return encode(SECRET, name, serialized(SECRET_MESSAGE, draft))
+    return encode_draft(SECRET, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
 
 
 @derivation
@@ -75,6 +69,8 @@ def _bundle(ctx: Context, name: str, by_domain: dict[str, bytes], meshes: tuple[
     if not domains:
         return None
     validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
-    secret = _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})
+    secret = encode_draft(
+        SECRET, {"name": name, "validation_context": {"custom_validator_config": validator}}
+    )
     spared = [mesh for mesh in meshes if keeps_connections(ctx, mesh)]
     return secret._replace(trust=trust_of(by_domain, spared, binds_domains=True))

@@ -11,6 +11,7 @@ headers, but is slower.
 from typing import NamedTuple
 
 from mesh.naming import FAILING_HEADER, RETRIABLE_HEADER
+from mesh.proxies.capabilities import Capabilities
 from xds.envoy.draft import Draft, duration_ns, named_extension, seconds, wrap_value
 from xds.envoy.messages import cluster, hcm, sockets
 
@@ -236,16 +237,14 @@ def retry_refused_streams(action: Draft) -> None:
     action["retry_policy"] = {"retry_on": "refused-stream", "num_retries": wrap_value(3)}
 
 
-def detect_dead_clients(draft: Draft, *, caps_rto: bool) -> None:
-    """Enable TCP keepalive on a listener that accepts connections from other hosts.
-
-    Args:
-        caps_rto: Whether to also cap TCP's retransmission timeout.
-    """
+def detect_dead_clients(draft: Draft, capabilities: Capabilities) -> None:
+    """Enable TCP keepalive, and cap the retransmission timeout, on a listener for connections from other hosts."""
+    if not capabilities.listener_keepalive:
+        return
     if draft.get("bind_to_port") == wrap_value(False):
         return  # the listener for redirected traffic owns the socket
     draft["tcp_keepalive"] = TCP_KEEPALIVE
-    if caps_rto:
+    if capabilities.caps_rto:
         draft["socket_options"] = [RTO_MAX]
 
 

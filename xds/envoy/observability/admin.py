@@ -3,9 +3,8 @@
 from dataclasses import dataclass
 
 from mesh import naming
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, named_extension, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, sds
@@ -54,7 +53,7 @@ def admin_listener(ctx: Context, admin: Admin) -> Encoded:
         }
         draft["filter_chains"].append(secured)
     hcm.add_tls_inspector(draft)
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 def _route(prefix: str, target: str) -> Draft:
@@ -85,14 +84,6 @@ def admin_secret(ctx: Context, tls: AdminTls) -> Encoded:
 
 
 @derivation
-def admin_cluster(ctx: Context, address: str, port: int, unified: bool) -> Encoded:
-    """Return the cluster of Envoy's admin interface."""
-    name = naming.admin_name(unified=unified)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.static(name, address, port)))
-
-
-@derivation
-def readiness_cluster(ctx: Context, address: str, port: int, unified: bool) -> Encoded:
-    """Return the cluster of the readiness reporter."""
-    name = naming.readiness_name(unified=unified)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.static(name, address, port)))
+def admin_cluster(ctx: Context, name: str, address: str, port: int) -> Encoded:
+    """Return the cluster of Envoy's admin interface, or of the readiness reporter."""
+    return encode_draft(CLUSTER, cluster.static(name, address, port))

@@ -8,9 +8,14 @@ from dataclasses import dataclass
 
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshmetric import KIND, Prometheus
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, seconds, serialized, socket_address, wrap_value
+from xds.envoy.draft import (
+    Draft,
+    encode_draft,
+    seconds,
+    socket_address,
+    wrap_value,
+)
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import downstream_socket, file_socket
@@ -69,11 +74,11 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
         action["timeout"] = seconds(SCRAPE_S_MAX)
     match = {"prefix": metrics.match} if metrics.grpc else hcm.exact_get(metrics.match)
     routes = hcm.route_config("", metrics.name, [{"match": match, "route": action}])
-    manager = (hcm.http_manager if metrics.grpc else hcm.system_manager)(metrics.name, routes)
-    manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
     if metrics.grpc:
-        stats = named_extension(hcm.GRPC_STATS_FILTER, hcm.GRPC_STATS, {"emit_filter_state": True})
-        hcm.prepend_http_filter(manager["typed_config"], stats)
+        manager = hcm.http_manager(metrics.name, routes, grpc=True)
+    else:
+        manager = hcm.system_manager(metrics.name, routes)
+    manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
     chain: Draft = {"filters": [manager]}
     chains = [chain]
     if metrics.is_protected:
@@ -91,7 +96,7 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     if not metrics.grpc:
         draft["traffic_direction"] = "INBOUND"
         draft["enable_reuse_port"] = wrap_value(True)
-    return encode(LISTENER, metrics.name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 @derivation
@@ -104,7 +109,7 @@ def metric_cluster(ctx: Context, name: str, socket: str, breakers: bool = False)
     draft = cluster.static(name, socket, 0)
     if not breakers:
         del draft["circuit_breakers"]
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 def metric_items(

@@ -8,9 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import whole_path
 from xds.model.inputs.dataplanes import DataplaneFacts, Probes
@@ -54,7 +53,7 @@ def probe_listener(ctx: Context, value: Probing) -> Encoded:
         draft["bind_to_port"] = wrap_value(False)
     routes = hcm.route_config(ROUTES_NAME, HOST_NAME, list(_routes(value)))
     draft["filter_chains"] = [{"filters": [hcm.system_manager(NAME, routes)]}]
-    return encode(LISTENER, NAME, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 def _routes(value: Probing) -> Iterator[Draft]:

@@ -6,9 +6,8 @@ from dataclasses import dataclass, replace
 from mesh.kinds.base import required
 from mesh.kinds.observability import meshaccesslog, meshtrace
 from mesh.proxies.host_addresses import is_ip
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, Fields, named_extension, serialized
+from xds.envoy.draft import Draft, Fields, encode_draft, named_extension
 from xds.envoy.messages import cluster, outside
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import SOCKET, TLS, version_range
@@ -40,17 +39,7 @@ class CollectorCluster:
 
 @derivation
 def collector_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
-    """Return the cluster of a collector of metrics or logs."""
-    return _encoded(collector)
-
-
-@derivation
-def trace_cluster(ctx: Context, collector: CollectorCluster) -> Encoded:
-    """Return a trace collector's cluster. It is a separate derivation because it has its own MeshProxyPatch origin."""
-    return _encoded(collector)
-
-
-def _encoded(collector: CollectorCluster) -> Encoded:
+    """Return the cluster of a collector of metrics, logs or spans."""
     draft = cluster.static(collector.name, collector.host, collector.port)
     if not _is_address(collector.host):
         outside.resolve_names(draft, ipv6=collector.ipv6)
@@ -60,7 +49,7 @@ def _encoded(collector: CollectorCluster) -> Encoded:
         cluster.set_http_version(draft, http2=True)
     if collector.tls:
         draft["transport_socket_matches"] = [_tls_match(collector.host)]
-    return encode(CLUSTER, collector.name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 def _tls_match(host: str) -> Draft:
@@ -82,7 +71,7 @@ def _is_address(host: str) -> bool:
 
 
 def collector_item(collector: CollectorCluster) -> Item:
-    """Return the cluster of a collector of metrics or logs as part of a plan."""
+    """Return the cluster of a collector as part of a plan."""
     return Item(CLUSTER, collector.name, collector_cluster.query(collector))
 
 
@@ -96,7 +85,7 @@ def trace_items(proxy: KindConfigs, pipes: Pipes, *, ipv6: bool, unified: bool) 
         collector = CollectorCluster(name, found.host, found.port, http2, ipv6=ipv6, tls=tls)
         if backend.type == "OpenTelemetry" and (pipe := pipes.get(required(backend.open_telemetry).endpoint)):
             collector = replace(collector, host=pipe.socket, port=0)
-        yield Item(CLUSTER, name, trace_cluster.query(collector))
+        yield collector_item(collector)._replace(origin="mesh-trace")
 
 
 def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:

@@ -6,9 +6,8 @@ from dataclasses import replace
 from mesh import naming
 from mesh.formats.durations import parse_ns
 from mesh.kinds.security.revoked_instances import instance_of
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import duration, serialized
+from xds.envoy.draft import duration, encode_draft
 from xds.envoy.messages import cluster
 from xds.envoy.messages.secrets import trust_bundle
 from xds.envoy.messages.sockets import SPIRE_CLUSTER
@@ -87,4 +86,4 @@ def spire_cluster(ctx: Context, socket: str, timeout: str) -> Encoded:
     endpoint = {"endpoint": {"address": {"pipe": {"path": socket}}}}
     draft["load_assignment"] = {"cluster_name": SPIRE_CLUSTER, "endpoints": [{"lb_endpoints": [endpoint]}]}
     cluster.set_http_version(draft, http2=True)
-    return encode(CLUSTER, SPIRE_CLUSTER, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)

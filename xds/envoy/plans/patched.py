@@ -20,7 +20,7 @@ from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.messages import outside, request_ids
 from xds.envoy.messages.cluster import with_checks
-from xds.envoy.observability import admin, metrics, telemetry
+from xds.envoy.observability import admin, metrics
 from xds.envoy.policies import proxypatch
 from xds.envoy.resources import (
     counters,
@@ -59,10 +59,8 @@ ORIGINS: Mapping[Derivation[Any, Any], str] = {
     metrics.metric_cluster: "prometheus",
     admin.admin_listener: "admin",
     admin.admin_cluster: "admin",
-    admin.readiness_cluster: "admin",
     gateway.gateway_listener: ORIGIN,
     gateway.gateway_routes: ORIGIN,
-    telemetry.trace_cluster: "mesh-trace",
 }
 # A first on-demand call passes through these too, so a patch for all clusters or listeners would apply to it twice.
 # A counter that is patched may let all requests pass.

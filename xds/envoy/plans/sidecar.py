@@ -382,14 +382,11 @@ def admin_items(
     if not port:
         return
     name = naming.admin_name(unified=client.capabilities.unified)
-    query = admin.admin_cluster.query(
-        client.admin_socket or client.admin_address, port, client.capabilities.unified
-    )
+    query = admin.admin_cluster.query(name, client.admin_socket or client.admin_address, port)
     yield Item(CLUSTER, name, query)
     if client.readiness_address is not None:
         ready = naming.readiness_name(unified=client.capabilities.unified)
-        query = admin.readiness_cluster.query(*client.readiness_address, client.capabilities.unified)
-        yield Item(CLUSTER, ready, query)
+        yield Item(CLUSTER, ready, admin.admin_cluster.query(ready, *client.readiness_address))
     if bound := client.admin_listener(address, own_port):
         value = admin.Admin(
             address=bound[0],

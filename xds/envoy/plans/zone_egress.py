@@ -23,11 +23,9 @@ from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.messages.secrets import trust_bundle
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.plans.zone_ingress import asked_tags, own_items
-from xds.envoy.policies import hooks
 from xds.envoy.resources import external_service
-from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
+from xds.envoy.resources.backends import Item, egress_items, shared_cluster_name
 from xds.envoy.resources.zone_proxy import Exits, passed_items, remote_destination_exits
-from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import ALLOW_ALL, DENY_ALL
 from xds.model.identity.provider import Identity
@@ -160,22 +158,9 @@ def _external(
                 items = passed_items(ctx, name, query, client.capabilities.caps_rto)
                 yield Chain(sni, name), items
                 continue
-            value = External(
-                name=name,
-                mesh=mesh,
-                service=stored,
-                protocol=port.protocol,
-                ipv6=client.ipv6,
-                caps_rto=client.capabilities.caps_rto,
-                system_ca=client.system_ca_path,
-                log_dirs=client.log_dirs,
-                configs=policy_config.only(
-                    policy_config.to_configs(ctx, mesh, matched, facts.kri, port.section),
-                    hooks.CLUSTER.sidecar_kinds,
-                ),
-            )
+            policies = policy_config.to_configs(ctx, mesh, matched, facts.kri, port.section)
             attempts = external_service.connection_attempts(ctx, mesh, stored)
             yield (
                 Chain(sni, name, port.protocol, security, permissions=permissions, attempts=attempts),
-                external_items(ctx, value),
+                egress_items(ctx, client, name, facts, port, policies),
             )

@@ -11,6 +11,7 @@ from mesh import naming
 from mesh.kinds.mesh import MESH
 from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.policy.matching.proxy import item_of
+from mesh.proxies.capabilities import Capabilities
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.registry import ROUTE_KINDS
@@ -20,7 +21,7 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.plans.sidecar import ProxyPlan, admin_items
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, shared_cluster_name
-from xds.envoy.resources.zone_proxy import local_instances, passed_items, probe_chains, zone_listener
+from xds.envoy.resources.zone_proxy import Exits, local_instances, passed_items, probe_chains, zone_listener
 from xds.model.identity import tls
 from xds.model.inputs.client import Client
 from xds.model.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
@@ -44,14 +45,7 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     chains: list[Chain] = []
     items: list[Item] = []
     for mesh_resource in MESH.list(ctx, ""):
-        of_mesh, clusters = mesh_chains(
-            ctx,
-            mesh_resource.name,
-            zone,
-            client.capabilities.unified,
-            client.capabilities.caps_rto,
-            client.capabilities.prompt_hello,
-        )
+        of_mesh, clusters = mesh_chains(ctx, mesh_resource.name, zone, client.capabilities)
         chains.extend(of_mesh)
         items.extend(clusters)
     return ProxyPlan((*own_items(ctx, resource, zone, client, chains), *items), ())
@@ -83,14 +77,9 @@ def own_items(
 
 
 @derivation
-def mesh_chains(
-    ctx: Context, mesh: str, zone: str, unified: bool, caps_rto: bool, prompt_hello: bool
-) -> tuple[tuple[Chain, ...], tuple[Item, ...]]:
-    """Return the ZoneIngress filter chains and clusters for one mesh's destinations.
-
-    Args:
-        unified: Whether to use the unified naming scheme.
-    """
+def mesh_chains(ctx: Context, mesh: str, zone: str, capabilities: Capabilities) -> Exits:
+    """Return the ZoneIngress filter chains and clusters for one mesh's destinations."""
+    caps_rto, prompt_hello = capabilities.caps_rto, capabilities.prompt_hello
     chains: list[Chain] = []
     items: dict[str, tuple[Item, Item]] = {}
     for tags in offered_tags(ctx, mesh):
@@ -104,7 +93,7 @@ def mesh_chains(
             continue
         chains += probe_chains(ctx, facts, zone)
         for port in facts.ports:
-            name = shared_cluster_name(facts, port, unified=unified)
+            name = shared_cluster_name(facts, port, unified=capabilities.unified)
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
             query, subsets = local_instances(ctx, name, facts, port.number, zone)
             chains += [Chain(sni, name, subsets=subsets) for sni in known]

@@ -76,6 +76,8 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     if inbound.source is not None:
         # Without tags, the workload is the service.
         values = _inbound_values(inbound.source, inbound.facts.service or inbound.source.service)
+        if inbound.security is not None and inbound.capabilities.logs_callers:
+            values = {**values, "%KUMA_SOURCE_SERVICE%": "%DOWNSTREAM_PEER_URI_SAN%"}
         rules = callers.rules_of(KIND.name, inbound.rules)
         if rules:
             _add_by_caller(draft, rules, values, inbound.source)
@@ -145,15 +147,14 @@ def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
         _add(draft, found, values, source, route_filter(kri))
     if by_route:
         for manager in hcm.managers(draft):
-            code = {"default_source_code": {"inline_string": LUA_CODE}}
-            hcm.prepend_http_filter(manager, named_extension(callers.LUA_FILTER, callers.LUA, code))
+            hcm.prepend_http_filter(manager, hcm.lua_filter(LUA_CODE))
 
 
 @hooks.ROUTE.register(KIND)
 def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     """Put a route's identifier (KRI) into its metadata if it has its own access log, for the Lua filter to read."""
     if route.kri and outbound.source is not None and _backends(route.configs):
-        draft["metadata"] = {"filter_metadata": {callers.LUA_FILTER: Fields({ROUTE_KEY: route.kri})}}
+        draft["metadata"] = {"filter_metadata": {hcm.LUA_FILTER: Fields({ROUTE_KEY: route.kri})}}
 
 
 @hooks.PASSTHROUGH.register(KIND)

@@ -35,8 +35,6 @@ from xds.model.inputs.policy_config import KindConfigs
 
 WITH_MATCHER = "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
 SKIP = "envoy.extensions.filters.common.matcher.action.v3.SkipFilter"
-LUA = "envoy.extensions.filters.http.lua.v3.Lua"
-LUA_FILTER = "envoy.filters.http.lua"
 CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
 CEL_FILTER = "envoy.access_loggers.extension_filters.cel"
 HEADER_INPUT = "envoy.type.matcher.v3.HttpRequestHeaderMatchInput"
@@ -216,8 +214,7 @@ def note_callers(managers: Iterable[Draft], texts: KindConfigs) -> None:
         return
     code = _SCRIPT.replace("{RULES}", f"{{{table}}}").replace("NAMESPACE", NAMESPACE)
     for manager in managers:
-        fields = {"default_source_code": {"inline_string": code}}
-        hcm.prepend_http_filter(manager, named_extension(LUA_FILTER, LUA, fields))
+        hcm.prepend_http_filter(manager, hcm.lua_filter(code))
 
 
 def _matches(rules: Iterable[Rule]) -> str:

@@ -53,7 +53,11 @@ def audit(
         demand: The proxy's loading stage and on-demand requests.
     """
     source = DerivedConfigSource(
-        view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs, demands=Assumed(demand)
+        view,
+        zone=zone,
+        restrict_outbound=restrict_outbound,
+        log_dirs=log_dirs,
+        demands=Assumed(demand=demand),
     )
     try:
         fresh = source.connect(node, lambda deltas: None).snapshot()

@@ -98,7 +98,7 @@ class Demands:
 
 
 @dataclass(frozen=True)
-class Assumed:
+class Assumed(Demands):
     """A stateless substitute for Demands, for inspecting a configuration without serving a proxy.
 
     Attributes:
@@ -109,16 +109,6 @@ class Assumed:
 
     def begin(self, proxy: ConnectedProxy, node: NodeInfo, *, wants_on_demand: bool) -> Demand:
         return self.demand or Demand(Stage.HOLDING if wants_on_demand else Stage.ALL)
-
-    def ask(
-        self,
-        proxy: ConnectedProxy,
-        requests: Sequence[OnDemandRequest],
-        known: Container[str] = (),
-        *,
-        origin: Origin = Origin.CURRENT_STREAM,
-    ) -> None:
-        return
 
     def follow(
         self, proxy: ConnectedProxy, desired_mode: DesiredMode | None, again: Callable[[], None]

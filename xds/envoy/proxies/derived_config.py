@@ -17,7 +17,6 @@ import contextlib
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -29,8 +28,6 @@ from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
 from xds.engine.turns import SHARED, Breakers
-from xds.envoy.explain.config_dump import derive_snapshot, render
-from xds.envoy.explain.dependencies import Explanation, explain
 from xds.envoy.limits import PROXIES_MAX
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
@@ -48,7 +45,7 @@ from xds.envoy.proxies.scheduler import Later, Scheduler, Work
 from xds.model.identity.provider import IdentityProvider, NoIdentities
 from xds.model.inputs.client import Client, Demand
 from xds.model.loading import directory
-from xds.types import SECRET, Delta, Snapshot
+from xds.types import Delta, Snapshot
 
 log = logging.getLogger(__name__)
 
@@ -119,7 +116,7 @@ class DerivedConfigSource:
         breakers: Breakers | None = None,
         mesh: str = SHARED,
         neighbours: Callable[[], Collection[DerivedConfigSource]] | None = None,
-        demands: Demands | Assumed | None = None,
+        demands: Demands | None = None,
     ) -> None:
         self._demands = demands or Assumed()
         self.engine = Engine(view, breakers, mesh)
@@ -333,21 +330,6 @@ class DerivedConfigSource:
 
     # --- inspection ------------------------------------------------------------------------------
 
-    def config(self, mesh: str, name: str, *, shadow: bool = False) -> dict[str, Any] | None:
-        """Return the configuration of a proxy (connected or not) as the API shows it; None for an unknown Dataplane.
-
-        Args:
-            shadow: Whether to include the policies with the effect `shadow`.
-
-        Raises:
-            DerivationFailed: The proxy's plan cannot be derived.
-        """
-        proxies = list(self._by_dataplane.get(("Dataplane", mesh, name), ()))
-        secrets = dict(proxies[0].secrets.resources.get(SECRET, {})) if proxies else {}
-        client = replace(self._client(mesh, name), shadow=shadow)
-        snapshot = derive_snapshot(self.engine, mesh, name, client, secrets)
-        return None if snapshot is None else render(snapshot)
-
     def plan_query(self, node: NodeInfo) -> Query:
         """Return the query of the plan that a proxy would get. Unlike `connect`, this encodes no Envoy resource."""
         identity, client = self._identify(node)
@@ -365,20 +347,6 @@ class DerivedConfigSource:
             for proxy in self._by_dataplane.get(key, ())
             for identity in proxy.identities
         }
-
-    def explain(self, mesh: str, name: str, type_url: str, resource: str) -> Explanation | None:
-        """Return the dependencies of one of a proxy's Envoy resources; None if the proxy does not have it."""
-        return explain(
-            self.engine, sidecar_plan.query(mesh, name, self._client(mesh, name)), type_url, resource
-        )
-
-    def _client(self, mesh: str, name: str) -> Client:
-        """Return the settings from a proxy's node metadata, or defaults if it is not connected to this worker."""
-        for proxy in self._by_dataplane.get(("Dataplane", mesh, name), ()):
-            client = proxy.identity.args[2]
-            assert isinstance(client, Client)
-            return client
-        return Client(zone=self._zone)
 
     # --- updating --------------------------------------------------------------------------------
 

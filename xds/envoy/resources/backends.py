@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh import naming
+from mesh.kinds.services.meshservice import is_generated
 from mesh.kinds.services.service_key import ServiceKey
 from mesh.policy.fallbacks import CIRCUIT_BREAKER, INACTIVE, LOAD_BALANCING
 from mesh.policy.matching.destination import may_be_tag, resolve_backend
@@ -46,6 +47,8 @@ from xds.model.identity import tls
 from xds.model.identity.server_identities import answering, service_certified, service_ids
 from xds.model.identity.server_names import server_names
 from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.client import Client
+from xds.model.inputs.endpoints import falls_back_to_tcp
 from xds.model.inputs.facts import (
     HTTP2_PROTOCOLS,
     Destination,
@@ -324,6 +327,10 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     if external and ids is None:
         return _direct_items(ctx, profile, facts, port, policies)
     backend = _backend(ctx, profile, facts, port, policies, ids or ())
+    may_differ = kind == "MeshService" and port.protocol == "http" and is_generated(dict(facts.labels))
+    if may_differ and not backend.remote and falls_back_to_tcp(ctx, profile.mesh, name, port_number):
+        # Their proxies would pass HTTP/2 on to the application. A new protocol for the port would drain its callers.
+        backend = msgspec.structs.replace(backend, http2=False)
     place = replace(locality_of(profile, policies), zone_first=True, networks=profile.networks)
     if backend.remote and not external and not profile.proxyless:
         backend, place = remote_instances.with_slots(ctx, backend, place, facts, port_number)
@@ -373,20 +380,28 @@ def _backend(
     policies: KindConfigs,
     egress_ids: tuple[str, ...],
 ) -> Backend:
-    return Backend(
-        name=cluster_name(facts, port, profile),
-        protocol=port.protocol,
+    return msgspec.structs.replace(
+        backend_of(profile, cluster_name(facts, port, profile), port.protocol, policies),
         tls=_upstream_tls(ctx, profile, facts, port, egress_ids),
         http2=_http2(profile, port.protocol, external=facts.kind == "MeshExternalService"),
-        buffer_limit_bytes=_buffer_bytes(profile),
+        remote=facts.kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
+    )
+
+
+def backend_of(profile: Profile, name: str, protocol: str, policies: KindConfigs) -> Backend:
+    """Return the inputs of a client's cluster for a destination in its own zone, without TLS."""
+    return Backend(
+        name=name,
+        protocol=protocol,
+        http2=_http2(profile, protocol),
+        buffer_limit_bytes=0 if profile.gateway is None else GATEWAY_BUFFER_BYTES,
         configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         caps_rto=profile.capabilities.caps_rto,
         peer_drain_s=profile.peer_drain_s,
         tls_config=profile.tls_config,
-        client_tags=_client_tags(profile, policies, port.protocol),
-        remote=facts.kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
-        keeps_http_version=bool(profile.networks) and port.protocol == "http",
+        client_tags=_client_tags(profile, policies, protocol),
+        keeps_http_version=bool(profile.networks) and protocol == "http",
     )
 
 
@@ -428,10 +443,6 @@ def _http2(profile: Profile, protocol: str, *, external: bool = False) -> bool |
     if profile.gateway is None:
         return not external or protocol in HTTP2_PROTOCOLS
     return protocol in HTTP2_PROTOCOLS if is_http(protocol) else None
-
-
-def _buffer_bytes(profile: Profile) -> int:
-    return 0 if profile.gateway is None else GATEWAY_BUFFER_BYTES
 
 
 def _upstream_tls(
@@ -512,10 +523,28 @@ def _direct_items(
         caps_rto=profile.capabilities.caps_rto,
         client_tags=_client_tags(profile, policies, port.protocol),
     )
-    return external_items(ctx, external)
+    return _external_items(ctx, external)
 
 
-def external_items(ctx: Context, external: External) -> tuple[Item, ...]:
+def egress_items(
+    ctx: Context, client: Client, name: str, facts: Destination, port: DestinationPort, policies: KindConfigs
+) -> tuple[Item, ...]:
+    """Return the resources with which an egress connects to an external service."""
+    external = External(
+        name=name,
+        mesh=facts.mesh,
+        service=facts.name,
+        protocol=port.protocol,
+        ipv6=client.ipv6,
+        system_ca=client.system_ca_path,
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
+        log_dirs=client.log_dirs,
+        caps_rto=client.capabilities.caps_rto,
+    )
+    return _external_items(ctx, external)
+
+
+def _external_items(ctx: Context, external: External) -> tuple[Item, ...]:
     """Return the cluster that connects to an external service, and the secret with its client key, if it has one."""
     mesh, service = external.mesh, external.service
     cluster = Item(CLUSTER, external.name, external_cluster.query(external))
@@ -540,23 +569,9 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     ):
         sni = naming.sni_of_tags(named, profile.mesh)
         ids = service_ids(ctx, profile.mesh, service, profile.zone) if security.trusts_spiffe_ids else ()
-        upstream = tls.service_tls(security, profile.mesh, service, sni, ids)
-    protocol = service_protocol(ctx, profile.mesh, service)
-    backend = Backend(
-        name=name,
-        protocol=protocol,
-        tls=upstream,
-        http2=_http2(profile, protocol),
-        buffer_limit_bytes=_buffer_bytes(profile),
-        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
-        log_dirs=profile.log_dirs,
-        caps_rto=profile.capabilities.caps_rto,
-        peer_drain_s=profile.peer_drain_s,
-        tls_config=profile.tls_config,
-        client_tags=_client_tags(profile, policies, protocol),
-        remote=bool(other_zones(ctx, profile.zone)),
-        keeps_http_version=bool(profile.networks) and protocol == "http",
-    )
+        upstream = security.as_client((*ids, naming.service_id(profile.mesh, service)), sni)
+    backend = backend_of(profile, name, service_protocol(ctx, profile.mesh, service), policies)
+    backend = msgspec.structs.replace(backend, tls=upstream, remote=bool(other_zones(ctx, profile.zone)))
     place = replace(locality_of(profile, policies), networks=profile.networks)
     is_remote = is_in_other_zones(ctx, profile.mesh, service, profile.zone)
     backend, place = _with_fallbacks(profile, backend, place)
@@ -575,17 +590,8 @@ def outside_backend_items(ctx: Context, profile: Profile, cluster: str, record: 
     """Return the cluster and the assignment for a gateway's backend outside the mesh, in plain text."""
     protocol = outside_protocol(ctx, record)
     policies = policy_sets.service_configs(ctx, profile.policies, "")
-    backend = Backend(
-        name=cluster,
-        protocol=protocol,
-        http2=_http2(profile, protocol),
-        buffer_limit_bytes=_buffer_bytes(profile),
-        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
-        log_dirs=profile.log_dirs,
-        caps_rto=profile.capabilities.caps_rto,
-        peer_drain_s=profile.peer_drain_s,
-        has_unmeshed=True,
-    )
+    backend = backend_of(profile, cluster, protocol, policies)
+    backend = msgspec.structs.replace(backend, client_tags=(), has_unmeshed=True)
     backend, place = _with_fallbacks(profile, backend, locality_of(profile, policies))
     return eds_items(ctx, backend, assignments.outside_assignment.query(cluster, record, place))
 

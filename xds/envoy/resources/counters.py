@@ -14,9 +14,9 @@ import msgspec
 from mesh.kinds.traffic.meshratelimit import KIND, Rate
 from mesh.policy.merging.outbound import Rule
 from mesh.policy.values import PolicyConfig
-from xds.encode import encode, field, version_of
+from xds.encode import field, version_of
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, named_extension, wrap_value
 from xds.envoy.messages import cluster, hcm, transparency
 from xds.envoy.messages.routes import header_option
 from xds.envoy.policies import ratelimit
@@ -61,7 +61,7 @@ def with_inbound_counters(
         names: The MeshRateLimits that select the inbound.
     """
     merged = policy_config.from_rules(ctx, KIND.name, mesh, names)
-    ordered = [_counted_rule(rule, match) for match, rule in merged.matched()]
+    ordered = [_counted_rule(rule, match) for match, rule in merged.matched]
     if (catch_all := merged.catch_all()) is not None:
         ordered.append(_counted_rule(catch_all, None))
         configs = _replaced(configs, ordered[-1])
@@ -131,7 +131,7 @@ def counter_listener(ctx: Context, name: str, path: str, rate: Rate) -> Encoded:
     config["local_reply_config"] = {"mappers": [over_limit | {"filter": is_limited}]}
     config["generate_request_id"] = wrap_value(False)
     draft = {"name": name, "address": {"pipe": {"path": path}}, "filter_chains": [{"filters": [manager]}]}
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 @derivation
@@ -141,4 +141,4 @@ def counter_cluster(ctx: Context, name: str, path: str) -> Encoded:
     cluster.set_http_version(draft, http2=True)
     # With Envoy's limits, the requests of a flood would pass uncounted.
     transparency.complete_cluster(draft)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)

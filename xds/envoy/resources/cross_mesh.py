@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
+import msgspec
+
 from mesh import naming
 from mesh.kinds.security.revoked_instances import REVOKED_INSTANCES_MAX
 from mesh.resource import SERVICE_TAG
@@ -11,14 +13,13 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.messages.secrets import authorities, bundle_of_meshes
 from xds.envoy.policies import hooks
-from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
-from xds.envoy.resources.destinations import routes_to
-from xds.envoy.resources.outbound import outbound_listener, outbound_routes
+from xds.envoy.resources.backends import Backends, Item, Profile, backend_of, eds_items
+from xds.envoy.resources.destinations import listener_items, routes_to
 from xds.model import routes
 from xds.model.identity.server_identities import service_ids
 from xds.model.identity.spiffe import revoked_in
 from xds.model.identity.tls import Security, UpstreamTls
-from xds.model.inputs import policy_config, policy_sets, routing
+from xds.model.inputs import policy_sets, routing
 from xds.model.inputs.addresses.vips import cross_mesh_vips
 from xds.model.inputs.cross_mesh_listeners import (
     ALL_MESHES,
@@ -29,8 +30,8 @@ from xds.model.inputs.cross_mesh_listeners import (
 )
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.localities import ClientLocality
-from xds.model.outbound import Backend, Outbound
-from xds.types import LISTENER, ROUTE, SECRET, Encoded
+from xds.model.outbound import Outbound
+from xds.types import SECRET, Encoded
 
 MESH_TAG = "kuma.io/mesh"
 # Restores and predictions of drains recognize a trust bundle by the beginning of its name.
@@ -87,22 +88,11 @@ def _items(
         ca = naming.ca_secret_name(target.mesh, unified=profile.unified)
         roots = authorities.query(ca, target.mesh)
     policies = policy_sets.service_configs(ctx, profile.policies, target.service)
-    backend = Backend(
-        name=name,
-        protocol="http",
-        tls=UpstreamTls(
-            security.identity_secret,
-            ca,
-            server_ids,
-            naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
-            resumes_sessions=security.resumes_sessions,
-        ),
-        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
-        caps_rto=profile.capabilities.caps_rto,
-        peer_drain_s=profile.peer_drain_s,
-        log_dirs=profile.log_dirs,
-        tls_config=profile.tls_config,
+    sni = naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh)
+    tls = UpstreamTls(
+        security.identity_secret, ca, server_ids, sni, resumes_sessions=security.resumes_sessions
     )
+    backend = msgspec.structs.replace(backend_of(profile, name, "http", policies), tls=tls, client_tags=())
     backends = Backends(ctx, profile, legacy=True)
     http_routes, splits = routes_to(ctx, profile, policies, "http", routes.Split(name), backends)
     if not http_routes and splits is None:
@@ -127,9 +117,7 @@ def _items(
         counting=profile.capabilities.counting,
         lean_stats=profile.capabilities.lean_stats,
     )
-    yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
-    if outbound.dynamic_routes and outbound.http:
-        yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))
+    yield from listener_items(outbound)
     yield from eds_items(ctx, backend, cross_mesh_assignment.query(name, target, profile.zone))
     yield from backends.items()
     yield Item(SECRET, ca, roots)

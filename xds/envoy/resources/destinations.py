@@ -191,7 +191,7 @@ def outbound_items(
     listener = naming.outbound_listener_name(
         address, listen_port, outbound.route_config, unified=profile.unified
     )
-    return (*_listener_items(replace(outbound, name=listener, address=address, port=listen_port)), *backends)
+    return (*listener_items(replace(outbound, name=listener, address=address, port=listen_port)), *backends)
 
 
 @derivation
@@ -230,21 +230,12 @@ def unplaced_outbound(
         route_config=kri,
         tags=(("kuma.io/unified-name", kri),),
         bind=profile.bind,
-        dynamic_routes=profile.capabilities.dynamic_routes,
         routes=matched_routes,
         splits=splits,
-        configs=hooks.outbound_configs(policies),
-        proxy=_without_trace(profile.proxy)
-        if profile.proxy and is_traced_by_egress(ctx, profile, facts)
-        else profile.proxy,
-        source=_source(profile, policies, matched_routes),
-        client_tags=backends.tags_to_send(profile),
-        kafka=profile.capabilities.kafka_filter and port.protocol == "kafka",
-        counting=profile.capabilities.counting,
-        lean_stats=profile.capabilities.lean_stats,
-        failover_clusters=backends.failover_clusters(matched_routes),
-        calls_role=backends.has_role,
     )
+    outbound = _completed(outbound, profile, policies, backends)
+    if profile.proxy and is_traced_by_egress(ctx, profile, facts):
+        outbound = replace(outbound, proxy=_without_trace(profile.proxy))
     return outbound, tuple(backends.items())
 
 
@@ -276,20 +267,27 @@ def service_items(
         route_config=naming.outbound_route_name(service),
         tags=tags,
         bind=profile.bind,
-        dynamic_routes=profile.capabilities.dynamic_routes,
         routes=matched_routes,
         splits=splits,
+    )
+    return (*listener_items(_completed(outbound, profile, policies, backends)), *backends.items())
+
+
+def _completed(outbound: Outbound, profile: Profile, policies: KindConfigs, backends: Backends) -> Outbound:
+    """Return an outbound that has its routes, with the settings of its client, its policies and its clusters."""
+    return replace(
+        outbound,
+        dynamic_routes=profile.capabilities.dynamic_routes,
         configs=hooks.outbound_configs(policies),
         proxy=profile.proxy,
-        source=_source(profile, policies, matched_routes),
+        source=_source(profile, policies, outbound.routes),
         client_tags=backends.tags_to_send(profile),
-        kafka=profile.capabilities.kafka_filter and protocol == "kafka",
+        kafka=profile.capabilities.kafka_filter and outbound.protocol == "kafka",
         counting=profile.capabilities.counting,
         lean_stats=profile.capabilities.lean_stats,
-        failover_clusters=backends.failover_clusters(matched_routes),
+        failover_clusters=backends.failover_clusters(outbound.routes),
         calls_role=backends.has_role,
     )
-    return (*_listener_items(outbound), *backends.items())
 
 
 def _source(
@@ -306,7 +304,8 @@ def _source(
     )
 
 
-def _listener_items(outbound: Outbound) -> Iterator[Item]:
+def listener_items(outbound: Outbound) -> Iterator[Item]:
+    """Yield an outbound's listener, and its routes if they are a separate resource."""
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
     if outbound.dynamic_routes and outbound.http:
         yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))

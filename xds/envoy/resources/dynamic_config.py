@@ -16,9 +16,9 @@ from mesh.formats.durations import canonical
 from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds import demand_requests
-from xds.encode import encode, version_of, with_version
+from xds.encode import version_of, with_version
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, duration_ns, named_extension, serialized, wrap_value
+from xds.envoy.draft import Draft, duration_ns, encode_draft, named_extension, wrap_value
 from xds.envoy.messages import hcm, holding
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.resources.opa import serve_document
@@ -105,7 +105,7 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     }
     if value.unified:
         draft["stat_prefix"] = value.name
-    listener = encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
+    listener = encode_draft(LISTENER, draft)
     if value.names is None or value.asking is None:
         return listener
     # The names that the runner has asked for change the listener, but neither of these hashes.

@@ -4,8 +4,6 @@ Unless a sidecar may connect directly, it connects to its zone's egress with the
 the client and connects to the external service, with TLS if required.
 """
 
-import base64
-import binascii
 import logging
 from collections.abc import Iterable, Sequence
 
@@ -21,9 +19,16 @@ from mesh.kinds.services.meshexternalservice import Endpoint as ExternalEndpoint
 from mesh.naming import service_id
 from mesh.proxies.host_addresses import is_ip
 from mesh.resource import ORIGIN, ZONE_TAG
-from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
+from xds.encode import LB_METADATA, SOCKET_METADATA, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, Fields, named_extension, serialized, socket_address, wrap_value
+from xds.envoy.draft import (
+    Draft,
+    Fields,
+    encode_draft,
+    named_extension,
+    socket_address,
+    wrap_value,
+)
 from xds.envoy.messages import cluster, outside, transparency
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, offer_tls_1_3, sds, version_range
@@ -41,7 +46,7 @@ from xds.model.inputs.other_zones import (
     unreachable_egresses,
     zone_egresses,
 )
-from xds.model.inputs.secret_material import secret_value, without_private_keys
+from xds.model.inputs.secret_material import from_base64, secret_value, without_private_keys
 from xds.types import CLUSTER, Encoded
 
 log = logging.getLogger(__name__)
@@ -171,7 +176,7 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
         transparency.detect_dead_outside_servers(draft)
     if tls is not None:
         _complete_tls(ctx, draft, external, tls, server_names)
-    return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
@@ -356,11 +361,4 @@ def _content(ctx: Context, mesh: str, data: DataSource) -> bytes:
     """The bytes to which a data source refers."""
     if data.secret_name:
         return secret_value(ctx, mesh, data.secret_name)
-    return _base64(data.inline or "") if data.text is None else data.text.encode()
-
-
-def _base64(text: str) -> bytes:
-    try:
-        return base64.b64decode(text)
-    except binascii.Error:
-        return b""
+    return from_base64(data.inline or "") if data.text is None else data.text.encode()

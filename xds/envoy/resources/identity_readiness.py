@@ -1,8 +1,7 @@
 """The listener at which kuma-dp 3.0 checks that Envoy has a valid certificate, before it reports that it is ready."""
 
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized
+from xds.envoy.draft import Draft, encode_draft
 from xds.envoy.messages import hcm, sockets
 from xds.types import LISTENER, Encoded
 
@@ -23,4 +22,4 @@ def identity_listener(ctx: Context, socket: str, identity_secret: str) -> Encode
         "transport_socket": sockets.server_socket((identity_secret,), ("http/1.1",)),
     }
     draft: Draft = {"name": NAME, "address": {"pipe": {"path": socket}}, "filter_chains": [chain]}
-    return encode(LISTENER, NAME, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)

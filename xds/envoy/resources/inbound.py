@@ -10,12 +10,12 @@ from mesh.proxies.listener_parts import shared_prefix
 from mesh.proxies.types import ORIGINAL_SOURCE_MARK
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.ecds.split import as_listener_variant, encode_listener, encode_own_fields, with_own_fields
-from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy.draft import (
     Draft,
     copy_draft,
     duration,
+    encode_draft,
     message,
     named_extension,
     seconds,
@@ -91,7 +91,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
         cluster.use_original_destination(draft)
         if facts.protocol == "http":
             transparency.keep_http_version(draft)
-    return encode(CLUSTER, inbound.cluster_name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
@@ -200,8 +200,7 @@ def _listener_draft(inbound: Inbound) -> Draft:
         draft.setdefault("listener_filters", []).insert(0, original_source)
     hooks.INBOUND_LISTENER.apply(draft, inbound)
     transparency.complete_last_hop(draft)
-    if inbound.capabilities.listener_keepalive:
-        transparency.detect_dead_clients(draft, caps_rto=inbound.capabilities.caps_rto)
+    transparency.detect_dead_clients(draft, inbound.capabilities)
     callers.note_callers(hcm.managers(draft), inbound.rules)
     is_lean = Counting.LEAN in inbound.capabilities.counting
     if is_lean:

@@ -18,10 +18,9 @@ from mesh.proxies.capabilities import Counting
 from mesh.records.loading import Place
 from mesh.resource import SERVICE_TAG
 from xds import demand_requests
-from xds.encode import encode
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import Draft, Fields, named_extension, serialized, wrap_value
-from xds.envoy.messages import cluster, hcm, traffic_stats
+from xds.envoy.draft import Draft, Fields, encode_draft, named_extension, wrap_value
+from xds.envoy.messages import cluster, traffic_stats
 from xds.envoy.messages.sockets import plain_socket
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.destinations import at_cluster_ip, at_vips, service_items
@@ -85,7 +84,7 @@ def way_back(ctx: Context, socket: str, counting: Counting) -> Encoded:
         "filter_chains": [{"filter_chain_match": {"transport_protocol": "none"}}],
     }
     traffic_stats.count_rejections(draft, counting, traffic_stats.PASSTHROUGH)
-    return encode(LISTENER, WAY_BACK, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 @derivation
@@ -109,11 +108,11 @@ def answer(ctx: Context, name: str, socket: str, listeners: tuple[str, ...]) -> 
             {"config": {"version": "V2"}, "transport_socket": plain},
         ),
     }
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
 def marker(ctx: Context) -> Encoded:
     """Return the empty marker cluster, by which a reconnecting proxy shows that it loads destinations on demand."""
     draft = cluster.nowhere(demand_requests.STATS) | {"name": demand_requests.MARKER}
-    return encode(CLUSTER, demand_requests.MARKER, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)

@@ -23,9 +23,8 @@ import msgspec
 from mesh.formats.durations import parse_ns
 from mesh.kinds.security import meshopa
 from mesh.kinds.security.meshopa import KIND, AuthConfig, RequestBody
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import ADS, Draft, named_extension, serialized, wrap_value
+from xds.envoy.draft import ADS, Draft, encode_draft, named_extension, wrap_value
 from xds.envoy.messages import cluster, hcm, transparency
 from xds.envoy.policies.opa import ADAPTER, TIMEOUT
 from xds.envoy.resources.backends import Item
@@ -40,7 +39,6 @@ DOCUMENT = "system_opa_document"
 DOCUMENT_BYTES_MAX = 512 << 10
 MODULES_MAX = 4 * meshopa.MODULES_MAX
 
-_LUA = "envoy.extensions.filters.http.lua.v3.Lua"
 _INJECTOR = "envoy.extensions.filters.http.credential_injector.v3.CredentialInjector"
 _GENERIC = "envoy.extensions.http.injected_credentials.generic.v3.Generic"
 _SCRIPT = resources.files(__package__).joinpath("opa.lua").read_text()
@@ -90,7 +88,7 @@ def local_cluster(ctx: Context, name: str, socket: str) -> Encoded:
     # Only the listeners limit the requests in flight: an overflow here would count as a failure of the agent.
     cluster.remove_default_limits(draft)
     cluster.set_http_version(draft, http2=name == ADAPTER)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
@@ -109,7 +107,7 @@ def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
         "max_request_headers_kb": wrap_value(256),
         "common_http_protocol_options": {"max_headers_count": wrap_value(2 * transparency.HEADERS_COUNT_MAX)},
     }
-    hcm.insert_http_filter(manager["typed_config"], _lua(settings + _SCRIPT))
+    hcm.insert_http_filter(manager["typed_config"], hcm.lua_filter(settings + _SCRIPT))
     draft = {
         "name": ADAPTER,
         "stat_prefix": ADAPTER,
@@ -117,7 +115,7 @@ def adapter_listener(ctx: Context, socket: str, auth: AuthConfig) -> Encoded:
         "per_connection_buffer_limit_bytes": wrap_value(2 * meshopa.BODY_BYTES_MAX),
         "filter_chains": [{"filters": [manager]}],
     }
-    return encode(LISTENER, ADAPTER, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)
 
 
 def serve_document(manager: Draft) -> None:
@@ -130,11 +128,7 @@ def serve_document(manager: Draft) -> None:
     }
     name = "envoy.filters.http.credential_injector"
     hcm.insert_http_filter(manager, named_extension(name, _INJECTOR, injector))
-    hcm.insert_http_filter(manager, _lua(_SERVE))
-
-
-def _lua(code: str) -> Draft:
-    return named_extension("envoy.filters.http.lua", _LUA, {"default_source_code": {"inline_string": code}})
+    hcm.insert_http_filter(manager, hcm.lua_filter(_SERVE))
 
 
 @derivation
@@ -154,7 +148,7 @@ def document_secret(ctx: Context, mesh: str, names: Names) -> Encoded:
         document = msgspec.json.encode({"error": str(error)})
     value = hashlib.sha256(document).hexdigest() + base64.b64encode(document).decode()
     draft = {"name": DOCUMENT, "generic_secret": {"secret": {"inline_string": value}}}
-    return encode(SECRET, DOCUMENT, serialized(SECRET.rpartition("/")[2], draft))
+    return encode_draft(SECRET, draft)
 
 
 def _document(ctx: Context, mesh: str, names: Names) -> dict[str, Any]:

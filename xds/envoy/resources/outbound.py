@@ -8,9 +8,8 @@ from typing import NamedTuple
 
 from mesh.proxies.capabilities import Counting
 from xds.ecds.split import encode_listener
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, seconds, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, lean_stats, outside, request_ids, traffic_stats, transparency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.messages.sockets import offer_h2
@@ -61,7 +60,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         cluster.set_subsets(draft, zone_failover.SUBSET_TAG)
     if backend.tls is not None and backend.has_unmeshed:
         cluster.allow_unmeshed(draft)
-    plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
+    plain = encode_draft(CLUSTER, draft)
     return cluster.with_checks(plain, backend.fallbacks) if backend.checked else plain
 
 
@@ -123,7 +122,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     routes = None
     if outbound.dynamic_routes and outbound.http:
         taken = hcm.take_routes(draft, outbound.name)
-        routes = encode(ROUTE, outbound.name, serialized(hcm.ROUTES, taken))
+        routes = encode_draft(ROUTE, taken)
     return _Parts(encode_listener(outbound.name, serialized(hcm.LISTENER, draft), SplitOptions()), routes)
 
 

@@ -20,10 +20,12 @@ from xds.model.inputs.localities import ClientLocality, SlotUse, priority_of, sp
 from xds.model.inputs.other_zones import has_remote_split, remote_slot_counts
 from xds.model.outbound import Backend
 
-RECONNECT_S = 45
-"""The age at which a connection takes no new requests. An ingress that lags behind may have misrouted it."""
-BACKUP_RECONNECT_S = 30
-"""The same for a connection that may have gone to a backup zone. Traffic returns to a lost zone within this time."""
+RECONNECT_S = 20
+"""The age at which an HTTP connection takes no new requests: two thirds of a zone proxy's default drain time.
+
+A zone proxy that stops cannot ask its callers to reconnect, because it forwards TLS. Behind a load balancer, their
+endpoint does not change either. The limit also ends connections that have gone to a backup zone or to another instance.
+"""
 SPREAD_PANIC_PERCENT = 10
 """A bad zone may have most of the instances. With Envoy's 50%, panic mode would keep sending calls there."""
 
@@ -47,7 +49,7 @@ def with_slots(
     if "MeshHealthCheck" in dict(backend.configs):
         return backend, replace(place, slots=SlotUse.PER_PATH)
     if _are_zones_interchangeable(backend, place):
-        return msgspec.structs.replace(backend, has_backups=True), replace(place, slots=SlotUse.WITH_BACKUPS)
+        return backend, replace(place, slots=SlotUse.WITH_BACKUPS)
     return backend, replace(place, slots=SlotUse.PER_INSTANCE)
 
 
@@ -90,12 +92,10 @@ def complete_cluster(draft: Draft, backend: Backend) -> None:
     if matches:
         # The first match wins, and the others name only a zone.
         draft["transport_socket_matches"] = [*matches, *draft.get("transport_socket_matches", ())]
-    if is_http(backend.protocol) and (matches or backend.has_backups):
+    if is_http(backend.protocol):
         options = cluster.http_options(draft)["common_http_protocol_options"]
         if not any(options.get("max_connection_duration", {}).values()):
-            options["max_connection_duration"] = seconds(
-                BACKUP_RECONNECT_S if backend.has_backups else RECONNECT_S
-            )
+            options["max_connection_duration"] = seconds(RECONNECT_S)
 
 
 def _socket_match(draft: Draft, zone: str, slot: int, sni: str) -> Draft:

@@ -4,9 +4,8 @@ from collections.abc import Iterator
 
 from mesh.formats.pem import certificates_in
 from mesh.kinds.checks import is_ip
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, serialized
+from xds.envoy.draft import Draft, encode_draft, named_extension
 from xds.envoy.messages import cluster, outside
 from xds.envoy.messages.collectors import Server
 from xds.envoy.messages.sockets import SOCKET, TLS
@@ -45,7 +44,7 @@ def server_cluster(ctx: Context, server: Server, system_ca: str, ipv6: bool) -> 
         cluster.set_http_version(draft, http2=True)
     if server.tls:
         draft["transport_socket"] = _verifying_socket(server, system_ca or SYSTEM_CAS)
-    return encode(CLUSTER, server.cluster, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 def _verifying_socket(server: Server, system_ca: str) -> Draft:

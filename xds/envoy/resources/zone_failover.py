@@ -20,7 +20,7 @@ from mesh.naming import FAILING_HEADER
 from mesh.work import spend
 from xds.encode import LB_METADATA, tagged_frame
 from xds.envoy.draft import Draft, Fields, Typed, named_extension
-from xds.envoy.policies.callers import LUA
+from xds.envoy.messages.hcm import LUA
 from xds.model.inputs.endpoints import Endpoint
 from xds.model.inputs.facts import is_http
 from xds.model.inputs.localities import ClientLocality, spreads_over_zones

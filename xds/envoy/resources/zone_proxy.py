@@ -16,9 +16,9 @@ from mesh.proxies.ingress_addresses import PROBE_SNI
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
 from xds.ecds.split import encode_listener
-from xds.encode import LB_METADATA, encode
+from xds.encode import LB_METADATA
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import ADS, Draft, Fields, named_extension, seconds, serialized, wrap_value
+from xds.envoy.draft import ADS, Draft, Fields, encode_draft, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, outside, traffic_stats, transparency
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
@@ -26,9 +26,8 @@ from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
 from xds.envoy.policies.loadbalancing import hashing_config
 from xds.envoy.resources import assignments
-from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
+from xds.envoy.resources.backends import Item, egress_items, shared_cluster_name
 from xds.envoy.resources.external_service import connection_attempts
-from xds.model.external_service import External
 from xds.model.identity import tls
 from xds.model.identity.permissions import permissions_by_sni
 from xds.model.inputs import policy_config, routing
@@ -73,8 +72,7 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
         drafts += [_select_subset(_chain(value, chain), *subset) for subset in chain.subsets]
     draft["filter_chains"] = drafts or [_placeholder_chain(value)]
     transparency.complete_last_hop(draft)
-    if value.capabilities.listener_keepalive:
-        transparency.detect_dead_clients(draft, caps_rto=value.capabilities.caps_rto)
+    transparency.detect_dead_clients(draft, value.capabilities)
     traffic_stats.count_traffic(draft, value.capabilities.counting, traffic_stats.ZONE, str(value.port))
     body = serialized(hcm.LISTENER, draft)
     # A ZoneIngress or ZoneEgress applies no policy to the connections that it only forwards.
@@ -152,7 +150,7 @@ def passed_cluster(
     transparency.complete_cluster(draft, caps_rto=caps_rto)
     if prompt_hello:
         transparency.connect_with_hello(draft)
-    plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    plain = encode_draft(CLUSTER, draft)
     return cluster.with_checks(plain) if checked else plain
 
 
@@ -363,18 +361,7 @@ def _egress(
                 attempts=connection_attempts(ctx, facts.mesh, target.name),
             )
         )
-        value = External(
-            name=name,
-            mesh=target.mesh,
-            service=target.name,
-            protocol=port.protocol,
-            ipv6=client.ipv6,
-            caps_rto=client.capabilities.caps_rto,
-            system_ca=client.system_ca_path,
-            log_dirs=client.log_dirs,
-            configs=policy_config.only(to_configs, hooks.CLUSTER.sidecar_kinds),
-        )
-        items += external_items(ctx, value)
+        items += egress_items(ctx, client, name, target, port, to_configs)
     # Also without `routing.zoneEgress`, or requests would fail if a client received that setting before the egress.
     if not security.has_mesh_ca:
         marks = (("listener", listener.section),)

@@ -52,6 +52,19 @@ class Security:
         """The same settings, but every certificate of a trusted CA is accepted."""
         return replace(self, trust_prefixes=())
 
+    def as_client(self, sans: tuple[str, ...], sni: str, sni_by_zone: Pairs = ()) -> UpstreamTls:
+        """Return the TLS settings of a cluster whose servers must present one of these identities."""
+        return UpstreamTls(
+            self.identity_secret,
+            self.ca_secret,
+            sans,
+            sni,
+            sni_by_zone,
+            self.offers_h2,
+            self.resumes_sessions,
+            self.prompt_hello,
+        )
+
 
 def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
     """Return the mTLS settings of a proxy whose certificates the mesh's own CA issues."""
@@ -106,16 +119,7 @@ def upstream_tls(
         sans = egress_ids or (NO_SERVER,)
     else:
         sans = server_ids(security, destination.mesh, destination.identities)
-    return UpstreamTls(
-        security.identity_secret,
-        security.ca_secret,
-        sans,
-        sni,
-        sni_by_zone,
-        security.offers_h2,
-        security.resumes_sessions,
-        security.prompt_hello,
-    )
+    return security.as_client(sans, sni, sni_by_zone)
 
 
 def server_ids(security: Security, mesh: str, identities: Pairs) -> tuple[str, ...]:
@@ -154,21 +158,3 @@ def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str,
 def hashed_sni(destination: Destination, port: DestinationPort) -> str:
     """Return a destination port's server name in the hashed format (see server_names.py)."""
     return naming.hashed_sni(destination.identifier, port.number)
-
-
-def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
-    """Return the TLS settings of a tag-based service's cluster.
-
-    Args:
-        ids: The SPIFFE IDs of the service's proxies.
-    """
-    return UpstreamTls(
-        security.identity_secret,
-        security.ca_secret,
-        (*ids, naming.service_id(mesh, service)),
-        sni,
-        (),
-        security.offers_h2,
-        security.resumes_sessions,
-        security.prompt_hello,
-    )

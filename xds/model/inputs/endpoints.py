@@ -277,19 +277,33 @@ def _is_common(pair: tuple[str, str]) -> bool:
 @derivation
 def service_endpoints(ctx: Context, mesh: str, name: str, port: int) -> tuple[Endpoint, ...]:
     """Return the endpoints of one port of a MeshService whose Dataplanes are stored in this zone."""
+    selector = _port_selector(ctx, mesh, name, port)
+    if selector is None:
+        return ()
+    # An instance that declares another protocol would fail its share of the calls. It only serves if no other can, as
+    # at the end of a rolling update that changes the protocol.
+    agreeing = selected_endpoints(ctx, mesh, selector)
+    return agreeing or selected_endpoints(ctx, mesh, replace(selector, protocol=""))
+
+
+@derivation
+def falls_back_to_tcp(ctx: Context, mesh: str, name: str, port: int) -> bool:
+    """Return whether instances that declare `tcp` serve a MeshService's port, because none with its protocol can."""
+    selector = _port_selector(ctx, mesh, name, port)
+    if selector is None or selected_endpoints(ctx, mesh, selector):
+        return False
+    return bool(selected_endpoints(ctx, mesh, replace(selector, protocol="tcp")))
+
+
+def _port_selector(ctx: Context, mesh: str, name: str, port: int) -> Selector | None:
+    """Return the selector for one port of a MeshService. That of a generated one has the port's protocol."""
     facts = destination(ctx, "MeshService", mesh, name)
     service_port = facts.port(port) if facts is not None else None
     selector = service_selector(ctx, mesh, name)
     if facts is None or service_port is None or selector is None:
-        return ()
-    selector = replace(selector, target=service_port.target)
-    if is_generated(dict(facts.labels)):
-        # An instance that declares another protocol would fail its share of the calls. It only serves if no other
-        # can, as at the end of a rolling update that changes the protocol.
-        agreeing = selected_endpoints(ctx, mesh, replace(selector, protocol=service_port.protocol))
-        if agreeing:
-            return agreeing
-    return selected_endpoints(ctx, mesh, selector)
+        return None
+    protocol = service_port.protocol if is_generated(dict(facts.labels)) else ""
+    return replace(selector, target=service_port.target, protocol=protocol)
 
 
 @derivation

@@ -95,12 +95,6 @@ def only(configs: KindConfigs, kinds: Iterable[str]) -> KindConfigs:
 # --- selection -----------------------------------------------------------------------------------
 
 
-@derivation
-def policies_of(ctx: Context, kind: str, mesh: str) -> tuple[Item, ...]:
-    """Return all policies of a kind, lowest priority first."""
-    return ordered_policies(ctx, kind, mesh)
-
-
 @dataclass(frozen=True, slots=True)
 class Selector(Item):
     """A policy without its config. Compared by content, so that a changed config does not repeat the selection."""
@@ -109,7 +103,7 @@ class Selector(Item):
 @derivation
 def selectors_of(ctx: Context, kind: str, mesh: str) -> tuple[Selector, ...]:
     """Return the selectors of the policies of a kind, lowest priority first."""
-    policies = policies_of(ctx, kind, mesh)
+    policies = ordered_policies(ctx, kind, mesh)
     return tuple(Selector(policy.meta, {"targetRef": target_of(policy)}) for policy in policies)
 
 
@@ -458,7 +452,7 @@ def _ordered(rules: InboundRules, sni: str | None = None) -> list[dict[str, Any]
     """
     ordered = [
         {"kri": rule.origins[-1].meta.kri, "match": match, "conf": rule.config}
-        for match, rule in rules.matched()
+        for match, rule in rules.matched
         if sni is None or (asked := match.get("sni")) is None or asked.get("value") == sni
     ]
     catch_all = rules.catch_all()
@@ -512,7 +506,7 @@ def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str
 def sni_config(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str:
     """Return the config of a kind for traffic into a listener with a certain server name (SNI); "" if there is none."""
     rules = from_rules(ctx, kind, mesh, names)
-    for match, rule in rules.matched():
+    for match, rule in rules.matched:
         asked = match.get("sni")
         if asked is not None and asked.get("value") == sni and match.get("spiffeID") is None:
             return text_of(rule.config)

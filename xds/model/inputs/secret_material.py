@@ -1,5 +1,7 @@
 """Reads the content of a mesh's Secrets for proxies."""
 
+import base64
+import binascii
 from typing import NamedTuple
 
 from mesh.kinds.security.secrets import SECRET
@@ -43,3 +45,11 @@ def without_private_keys(pem: bytes) -> bytes:
     """Return the public part of a bundle, for resources that all users may read."""
     text = pem_as_ascii(pem)
     return b"".join(split_pem(text).certificates) if b"PRIVATE KEY" in text else text
+
+
+def from_base64(text: str) -> bytes:
+    """Decode a key or certificate that a user wrote; b"" if it is not base64."""
+    try:
+        return base64.b64decode(text)
+    except binascii.Error:
+        return b""

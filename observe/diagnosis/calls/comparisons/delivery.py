@@ -74,21 +74,16 @@ def undelivered(symptom: Symptom) -> ProbableCause | None:
 
 
 def _starved(symptom: Symptom) -> list[Resource]:
-    return (
-        []
-        if symptom.failure.instance
-        else starved_instances(symptom.evidence, (symptom.source, symptom.target))
-    )
+    return [] if symptom.failure.instance else starved_instances(symptom.evidence, symptom.edge)
 
 
 def _is_unknown_to_servers(symptom: Symptom, servers: Sequence[Resource]) -> bool:
     """Return whether far fewer calls have ended badly at the servers than at this caller."""
     evidence, values = symptom.evidence, symptom.values
-    edge = symptom.source, symptom.target
-    inbounds = inbounds_of(evidence, edge).values()
+    inbounds = inbounds_of(evidence, symptom.edge).values()
     if not inbounds:
         return False
-    instances = instances_of(evidence, edge)
+    instances = instances_of(evidence, symptom.edge)
     received = [instances[server.name].values for server in servers if server.name in instances]
     seconds = duration_s(evidence, values)
     at_servers = sum(map(_unfinished_rate, received)) * seconds

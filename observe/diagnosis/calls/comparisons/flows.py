@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 
-from observe.diagnosis.calls.evidence import Evidence
+from observe.diagnosis.calls.evidence import Evidence, per_destination
 from observe.traffic.comparison import Sample, pool
 from observe.traffic.edges import INBOUND, UNROUTED, Edge, Source, Target, Values
 
@@ -100,9 +100,10 @@ def inbounds_of(evidence: Evidence, edge: Edge) -> dict[Edge, Values]:
     }
 
 
+@per_destination
 def inbound_flow(evidence: Evidence, edge: Edge) -> Flow:
     """Return the calls that an edge's destination receives from all its callers."""
-    return evidence.once(("inbound", edge[1]), lambda: Flow(evidence, list(inbounds_of(evidence, edge))))
+    return Flow(evidence, list(inbounds_of(evidence, edge)))
 
 
 def duration_s(evidence: Evidence, values: Values) -> float:

@@ -14,7 +14,7 @@ from mesh.policy.initial import is_default_policy
 from observe.diagnosis.calls.chains import PASSED_ON
 from observe.diagnosis.calls.comparisons.siblings import with_detail
 from observe.diagnosis.calls.effects import are_apart
-from observe.diagnosis.calls.evidence import Evidence, ProbableCause, named, service_name
+from observe.diagnosis.calls.evidence import Evidence, ProbableCause, named, per_diagnosis, service_name
 from observe.traffic.edges import Edge, Source, Values
 from observe.traffic.history.load import ADDED_CALLS_PER_S, ADDED_OPEN, Level, Load
 
@@ -160,25 +160,21 @@ def _retries(evidence: Evidence, edges: Mapping[Edge, Values]) -> Iterator[_Surg
             yield _Surge(f"{clause}, by {named(policy)}", remedy)
 
 
+@per_diagnosis
 def _by_destination(evidence: Evidence) -> Mapping[_Service, Mapping[Edge, Values]]:
-    def index() -> Mapping[_Service, Mapping[Edge, Values]]:
-        edges: dict[_Service, dict[Edge, Values]] = defaultdict(dict)
-        for edge, values in evidence.traffic.calls():
-            edges[edge[1].mesh, service_name(edge[1])][edge] = values
-        return edges
-
-    return evidence.once("by destination", index)
+    edges: dict[_Service, dict[Edge, Values]] = defaultdict(dict)
+    for edge, values in evidence.traffic.calls():
+        edges[edge[1].mesh, service_name(edge[1])][edge] = values
+    return edges
 
 
+@per_diagnosis
 def _with_many_connections(evidence: Evidence) -> Mapping[_Service, Mapping[Edge, Values]]:
-    return evidence.once(
-        "many connections",
-        lambda: {
-            service: edges
-            for service, edges in _by_destination(evidence).items()
-            if any(values.active >= ADDED_OPEN for values in edges.values())
-        },
-    )
+    return {
+        service: edges
+        for service, edges in _by_destination(evidence).items()
+        if any(values.active >= ADDED_OPEN for values in edges.values())
+    }
 
 
 def _format(value: float) -> str:

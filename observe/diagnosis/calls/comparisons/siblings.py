@@ -27,7 +27,13 @@ from observe.diagnosis.calls.comparisons.displacement import (
     splits_of,
 )
 from observe.diagnosis.calls.comparisons.flows import Measure, flow_of, inbound_flow, inbounds_of, sample_of
-from observe.diagnosis.calls.evidence import Evidence, ProbableCause, of_resources
+from observe.diagnosis.calls.evidence import (
+    Evidence,
+    ProbableCause,
+    of_resources,
+    per_destination,
+    per_diagnosis,
+)
 from observe.traffic.comparison import (
     ALPHA,
     Proportion,
@@ -84,19 +90,16 @@ type Judge = Callable[[Sequence[Instance], Sequence[Instance], float], Harm]
 """Compares some instances with a reference group, at a significance level."""
 
 
+@per_destination
 def instances_of(evidence: Evidence, edge: Edge) -> Mapping[str, Instance]:
     """Return the instances of an edge's destination that have received calls, by their stored names."""
-
-    def collect() -> dict[str, Instance]:
-        instances = {}
-        for (_, inbound), received in inbounds_of(evidence, edge).items():
-            for name, own in received.instances.items():
-                if dataplane := evidence.view.get("Dataplane", inbound.mesh, name):
-                    version = version_of(dataplane, inbound.port)
-                    instances[name] = Instance(dataplane, version, own, sample_of(evidence, own))
-        return instances
-
-    return evidence.once(("instances", edge[1]), collect)
+    instances = {}
+    for (_, inbound), received in inbounds_of(evidence, edge).items():
+        for name, own in received.instances.items():
+            if dataplane := evidence.view.get("Dataplane", inbound.mesh, name):
+                version = version_of(dataplane, inbound.port)
+                instances[name] = Instance(dataplane, version, own, sample_of(evidence, own))
+    return instances
 
 
 def pooled(instances: Iterable[Instance]) -> Sample:
@@ -138,6 +141,7 @@ def find_outliers(
     return Outliers(list(outliers.values()), worst)
 
 
+@per_destination
 def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
     """Return the instances of an edge's destination at which a symptom has taken the place of successes."""
 
@@ -158,11 +162,8 @@ def outliers_by(evidence: Evidence, edge: Edge, measure: Measure) -> Outliers:
         gets_more = own.proportion.trials / len(group) * HALVED > others.proportion.trials / len(reference)
         return None if serves_as_many and gets_more else harm_by_share(own, others, alpha)
 
-    def find() -> Outliers:
-        instances = instances_of(evidence, edge).values()
-        return find_outliers(instances, lambda instance: split([instance]).proportion.share, judge)
-
-    return evidence.once(("outliers", edge[1], measure), find)
+    instances = instances_of(evidence, edge).values()
+    return find_outliers(instances, lambda instance: split([instance]).proportion.share, judge)
 
 
 def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float, *, is_known: bool = False) -> bool:
@@ -200,35 +201,28 @@ def fails_alone(evidence: Evidence, edge: Edge, name: str, failed: float, *, is_
     return harm_by_share(own, reference, _ALPHA_OF_NAMED) == "error"
 
 
+@per_destination
 def starved_instances(evidence: Evidence, edge: Edge) -> list[Resource]:
     """Return the instances that receive next to no calls, while others of their version do.
 
     This locates failures without an address: retried TCP connections, and those in the load reports of gRPC.
     """
-
-    def find() -> list[Resource]:
-        instances = instances_of(evidence, edge)
-        most: dict[str, float] = defaultdict(float)
-        for instance in instances.values():
-            most[instance.version] = max(most[instance.version], instance.sample.calls)
-        starved = []
-        service = evidence.service(edge[1])
-        for dataplane in evidence.dataplanes(service):
-            if service is not None and evidence.topology.proxies[dataplane.key].stands_by(service.held_role):
-                continue
-            insight = evidence.topology.sources[dataplane.key][1]
-            if (
-                dataplane.key not in evidence.traffic.reporting
-                or insight is None
-                or has_deregistered(insight)
-            ):
-                continue  # it is starting or stopping
-            calls = instances[dataplane.name].sample.calls if dataplane.name in instances else 0.0
-            if any(_is_far_less(calls, most[version]) for version in _versions(dataplane)):
-                starved.append(dataplane)
-        return starved
-
-    return evidence.once(("starved", edge[1]), find)
+    instances = instances_of(evidence, edge)
+    most: dict[str, float] = defaultdict(float)
+    for instance in instances.values():
+        most[instance.version] = max(most[instance.version], instance.sample.calls)
+    starved = []
+    service = evidence.service(edge[1])
+    for dataplane in evidence.dataplanes(service):
+        if service is not None and evidence.topology.proxies[dataplane.key].stands_by(service.held_role):
+            continue
+        insight = evidence.topology.sources[dataplane.key][1]
+        if dataplane.key not in evidence.traffic.reporting or insight is None or has_deregistered(insight):
+            continue  # it is starting or stopping
+        calls = instances[dataplane.name].sample.calls if dataplane.name in instances else 0.0
+        if any(_is_far_less(calls, most[version]) for version in _versions(dataplane)):
+            starved.append(dataplane)
+    return starved
 
 
 def _is_far_less(calls: float, most: float) -> bool:
@@ -286,18 +280,15 @@ def with_version(evidence: Evidence, problem: Diagnostic) -> Diagnostic:
     return with_detail(problem, f"only version {affected.pop()} is affected")
 
 
+@per_diagnosis
 def _serving(evidence: Evidence) -> set[tuple[str, str]]:
     """Return the mesh and the stored name of each Dataplane that has served a call in the window."""
-
-    def collect() -> set[tuple[str, str]]:
-        serving = set()
-        for (source, _), values in evidence.traffic.inbounds():
-            serving |= {
-                (source.mesh, name) for name, own in values.instances.items() if own.rate > own.error_rate
-            }
-        return serving
-
-    return evidence.once("serving", collect)
+    serving = set()
+    for (source, _), values in evidence.traffic.inbounds():
+        serving |= {
+            (source.mesh, name) for name, own in values.instances.items() if own.rate > own.error_rate
+        }
+    return serving
 
 
 def with_detail(problem: Diagnostic, detail: str) -> Diagnostic:

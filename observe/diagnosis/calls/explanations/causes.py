@@ -5,7 +5,6 @@ and the stored state tells them apart. There is no I/O.
 """
 
 import dataclasses
-import ipaddress
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
@@ -19,10 +18,11 @@ from mesh.documents.codec import DEFAULT_MESH
 from mesh.kinds.proxies.pods import is_pod, readable_name
 from mesh.kinds.security.revoked_certificates import revoked_certificates
 from mesh.kinds.security.revoked_instances import revoked_instances
+from mesh.policy.binding import PERMISSION
 from mesh.policy.fallbacks import is_fallback_policy
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.external_access import has_egress, is_unreachable, may_connect
-from mesh.proxies.host_addresses import advertised_names
+from mesh.proxies.host_addresses import advertised_names, is_ip
 from mesh.proxies.identity import PATH_BY_SERVICE, identity_for, path_template, services_of
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import DIRECT, DIRECT_FROM, SERVICE_TAG, Resource, ResourceKey
@@ -49,7 +49,6 @@ from observe.traffic.edges import INBOUND, PASSTHROUGH, UNROUTED
 from observe.traffic.failures import CALLER, TIMEOUTS, Reason, describe
 from xds.envoy.policies import revocation
 
-PERMISSION = "MeshTrafficPermission"
 _GLOBAL_LIMIT = "MeshGlobalRateLimit"
 _NOT_ACCEPTING = "has instances whose application does not accept connections"
 HEALTH_CHECK_S = 60.0  # until a new health check has failed often enough
@@ -237,9 +236,7 @@ def _egress_down(symptom: Symptom) -> ProbableCause | None:
     evidence, failure = symptom.evidence, symptom.failure
     egresses = evidence.zone_proxies("egress", symptom.source.mesh, evidence.zone)
     is_dialled = failure.via == "ZoneEgress" and failure.seen_by == CALLER
-    resource = symptom.service and evidence.view.get(
-        symptom.service.type, symptom.target.mesh, symptom.service.resource
-    )
+    resource = evidence.declaration(symptom.service)
     mesh = evidence.view.get("Mesh", "", symptom.source.mesh)
     is_needed = bool(mesh and mesh.spec.routing and mesh.spec.routing.zone_egress)
     if symptom.is_external:
@@ -257,9 +254,7 @@ def _egress_down(symptom: Symptom) -> ProbableCause | None:
     problem = diagnostic(
         "egress-down", subject, "has an egress that cannot be reached", describe(failure), "", names
     )
-    return ProbableCause(
-        problem, of_resources(*(evidence.resource(egress).key for egress in egresses)), is_configured=True
-    )
+    return ProbableCause(problem, of_resources(*(egress.key for egress in egresses)), is_configured=True)
 
 
 def _without_egress(symptom: Symptom) -> ProbableCause | None:
@@ -281,8 +276,7 @@ def _without_egress(symptom: Symptom) -> ProbableCause | None:
 
 
 def _endpoints(symptom: Symptom) -> list[tuple[str, int]]:
-    service = symptom.service
-    resource = symptom.evidence.view.get(service.type, service.mesh, service.resource) if service else None
+    resource = symptom.evidence.declaration(symptom.service)
     return [
         (endpoint.address, endpoint.port)
         for endpoint in getattr(resource and resource.spec, "endpoints", None) or ()
@@ -316,20 +310,17 @@ def _has_egress_hop(symptom: Symptom) -> bool:
 
 
 def _unresolved_name(symptom: Symptom) -> ProbableCause | None:
-    names = [address for address, _ in _endpoints(symptom) if not _is_address(address)]
+    names = [
+        address
+        for address, _ in _endpoints(symptom)
+        if not is_ip(address) and not address.startswith("unix:")
+    ]
     if symptom.failure.reason != Reason.NAME_NOT_RESOLVED and not names:
         return None
     name = ", ".join(names[:3]) or symptom.failure.address
     verb = "calls" if symptom.target.kind == PASSTHROUGH else "has"
     problem = symptom.problem("name-not-resolved", f"{verb} a host name that does not resolve", name)
     return ProbableCause(problem, symptom.of_servers, delay_s=DNS_LOOKUP_S)
-
-
-def _is_address(text: str) -> bool:
-    try:
-        return bool(ipaddress.ip_address(text))
-    except ValueError:
-        return text.startswith("unix:")
 
 
 def _no_route(symptom: Symptom) -> ProbableCause:

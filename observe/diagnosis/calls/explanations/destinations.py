@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from mesh.analysis.diagnostic import diagnostic
 from mesh.analysis.proxy_state import LEFT_OUT
 from mesh.analysis.services import service_name as name_of_resource
+from mesh.kinds.common import ports_of
 from mesh.kinds.proxies.dataplane_networking import Outbound
 from mesh.kinds.proxies.pods import is_of_headless, name_in_zone, parse_service_tag
 from mesh.kinds.services.service_key import ServiceKey
@@ -19,7 +20,7 @@ from mesh.policy.metadata import Role
 from mesh.policy.producers import out_of_namespace
 from mesh.policy.values import target_of
 from mesh.proxies.external_access import stand_in
-from mesh.proxies.layout import destinations_of, ports_of
+from mesh.proxies.layout import destinations_of
 from mesh.reader import Reader
 from mesh.records import OUTSIDE_BACKEND
 from mesh.records.outside_backends import record_name
@@ -88,9 +89,9 @@ def dead_ends(evidence: Evidence) -> Iterator[ProbableCause]:
     for source, target in _edges(entry for entry in seen.items() if evidence.service(entry[0]) is None):
         if _is_looked_up(evidence, source, target):
             yield _uncounted(without_instances(evidence, target), source, target)
-    yield from _closed_gateways(evidence, seen)
-    yield from _unrouted_listeners(evidence, seen)
-    yield from _removed_outbounds(evidence, seen)
+    yield from _closed_gateways(evidence)
+    yield from _unrouted_listeners(evidence)
+    yield from _removed_outbounds(evidence)
     for source, target in dict.fromkeys(_edges(seen.items())) | declared if suspected else ():
         is_suspected = not suspected[source.mesh].isdisjoint((target.name, ""))
         if is_suspected and (cause := broken_route(evidence, source, target, of_all_requests=True)):
@@ -120,17 +121,11 @@ def _edges(seen: Iterable[tuple[Target, Iterable[Source]]]) -> list[Edge]:
     return sorted((source, target) for target, callers in seen for source in callers)
 
 
-def _closed_gateways(
-    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
-) -> Iterator[ProbableCause]:
+def _closed_gateways(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each recently used builtin gateway that no MeshGateway selects, so that it has no listener."""
-    used = {
-        source
-        for callers in seen.values()
-        for source, last_seen in callers.items()
-        if source.kind == "Gateway" and evidence.traffic.now < last_seen + WANTED_S
-    }
-    for source in sorted(used):
+    for source, last_call in sorted(evidence.last_gateway_calls.items()):
+        if evidence.traffic.now >= last_call + WANTED_S:
+            continue
         dataplanes = evidence.callers(source)
         proxies = (proxy_in(evidence.view, dataplane) for dataplane in dataplanes)
         if dataplanes and all(proxy.gateway == "BUILTIN" and proxy.gateway_meta is None for proxy in proxies):
@@ -149,14 +144,12 @@ def _closed_gateways(
             )
 
 
-def _unrouted_listeners(
-    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
-) -> Iterator[ProbableCause]:
+def _unrouted_listeners(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each gateway whose TCP calls ceased when a listener lost its route, which closes its port."""
     now = evidence.traffic.now
     ceased = {
         source: (target, last_seen)
-        for target, callers in seen.items()
+        for target, callers in evidence.traffic.last_calls.items()
         for source, last_seen in callers.items()
         if source.kind == "Gateway"
         and target.protocol == "tcp"
@@ -164,7 +157,7 @@ def _unrouted_listeners(
     }
     for source, (target, last_seen) in ceased.items():
         dataplanes = evidence.callers(source)
-        ports = _unrouted_ports(evidence.view, dataplanes[0]) if dataplanes else ()
+        ports = _unrouted_ports(evidence, source)
         suspects = evidence.of_policies(["MeshTCPRoute"], dataplanes)
         # A listener that is still waiting for its first route has no clients.
         changes = filter(suspects, evidence.newest_changes(last_seen - DRAINED_S))
@@ -179,21 +172,20 @@ def _unrouted_listeners(
         yield _uncounted(ProbableCause(problem, suspects, is_configured=True), source, target)
 
 
-def _unrouted_ports(view: Reader, dataplane: Resource) -> set[int]:
+def _unrouted_ports(evidence: Evidence, source: Source) -> set[int]:
     """Return the ports of a gateway's TCP and TLS listeners that no MeshTCPRoute selects."""
-    meta = proxy_in(view, dataplane).gateway_meta
-    gateway = view.get(*meta.key) if meta else None
+    gateway = evidence.gateway_of(source)
     if gateway is None:
         return set()
     ports = {listener.port for listener in gateway.spec.conf.listeners if listener.protocol in ("TCP", "TLS")}
-    return ports - {port for _, port in matched(view, dataplane, "MeshTCPRoute").by_socket()}
+    routes = matched(evidence.view, evidence.callers(source)[0], "MeshTCPRoute")
+    return ports - {port for _, port in routes.by_socket()}
 
 
-def _removed_outbounds(
-    evidence: Evidence, seen: Mapping[Target, Mapping[Source, float]]
-) -> Iterator[ProbableCause]:
+def _removed_outbounds(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each outbound that a user removed while it was in use, and whose calls have since stopped."""
     now = evidence.traffic.now
+    seen = evidence.traffic.last_calls
     updates = IndexedSuspects(["updated"], lambda noted: noted.change.action == "updated")
     for noted in evidence.suspected(updates, now - WANTED_S):
         change, proxy = noted.change, evidence.topology.proxies.get(noted.key)
@@ -250,7 +242,7 @@ def _uncounted(cause: ProbableCause, source: Source, target: Target) -> Probable
 def without_instances(evidence: Evidence, target: Target) -> ProbableCause:
     """Return the cause of a destination that has no Dataplane, or does not exist any more."""
     name, service = service_name(target), evidence.service(target)
-    resource = evidence.view.get(service.type, service.mesh, service.resource) if service else None
+    resource = evidence.declaration(service)
     has_left = of_service(target.mesh, target.service.qualified_name, "left", "deleted")
     is_unknown = service is None and not any(evidence.suspected(has_left))
     detail = f"there is no such service{evidence.did_you_mean(target.mesh, name)}" if is_unknown else ""

@@ -17,7 +17,7 @@ from observe.diagnosis.calls.comparisons.siblings import (
     pooled,
 )
 from observe.diagnosis.calls.continuity import date_cause, episodes_of
-from observe.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of
+from observe.diagnosis.calls.evidence import Evidence, ProbableCause, Rates, call_of, per_destination
 from observe.diagnosis.calls.symptom import Symptom
 from observe.traffic.comparison import (
     ALPHA,
@@ -144,6 +144,7 @@ def _of_successes(sample: Sample) -> list[float]:
     return buckets
 
 
+@per_destination
 def _slow_instances(evidence: Evidence, edge: Edge) -> Outliers:
     def judge(group: Sequence[Instance], reference: Sequence[Instance], alpha: float) -> Harm:
         usual = inbound_flow(evidence, edge).before
@@ -156,17 +157,14 @@ def _slow_instances(evidence: Evidence, edge: Edge) -> Outliers:
         )
         return "warning" if found.is_worse else None
 
-    def find() -> Outliers:
-        timed = [instance for instance in instances_of(evidence, edge).values() if instance.values.timed]
-        return find_outliers(timed, lambda instance: instance.values.percentile_ms(0.75) or 0.0, judge)
-
-    return evidence.once(("slow instances", edge[1]), find)
+    timed = [instance for instance in instances_of(evidence, edge).values() if instance.values.timed]
+    return find_outliers(timed, lambda instance: instance.values.percentile_ms(0.75) or 0.0, judge)
 
 
 def _locate(symptom: Symptom, slow: float, limit_ms: float) -> ProbableCause:
     """Return the cause of a number of calls that took longer than a limit at the caller."""
     evidence = symptom.evidence
-    instances = instances_of(evidence, (symptom.source, symptom.target)).values()
+    instances = instances_of(evidence, symptom.edge).values()
     # An instance that accounts for half of the time is at fault.
     slow_at = [(server, slower_than(server.sample.buckets, limit_ms / 2).events) for server in instances]
     received = Rate(sum(count for _, count in slow_at), evidence.window_s)
@@ -183,7 +181,7 @@ def _locate(symptom: Symptom, slow: float, limit_ms: float) -> ProbableCause:
 
 def _is_timed_by_servers(symptom: Symptom) -> bool:
     evidence = symptom.evidence
-    instances = instances_of(evidence, (symptom.source, symptom.target)).values()
+    instances = instances_of(evidence, symptom.edge).values()
     all_report = all(evidence.reports_reasons(server.key) for server in symptom.servers)
     return all_report and any(instance.values.timed for instance in instances)
 
@@ -197,7 +195,7 @@ def _lasting_delay_share(symptom: Symptom) -> float:
     for episode in episodes_of(symptom.values, SLOW):
         has_lasted = not episode.ended and episode.last_affected - episode.by >= evidence.window_s
         if episode.is_confirmed and has_lasted and episode.share - episode.usual_share >= _LASTING_SHARE:
-            instances = instances_of(evidence, (symptom.source, symptom.target)).values()
+            instances = instances_of(evidence, symptom.edge).values()
             at_servers = slower_than(pooled(list(instances)).buckets, SLOW_MS / 2)
             # Long polls are slow at the servers, too.
             if _is_timed_by_servers(symptom) and at_servers.share < _LASTING_SHARE / 2:

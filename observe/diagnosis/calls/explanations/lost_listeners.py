@@ -9,7 +9,7 @@ from mesh.resource import Resource
 from observe.diagnosis.calls.changes import Noted
 from observe.diagnosis.calls.evidence import Evidence, ProbableCause
 from observe.diagnosis.calls.explanations.destinations import WANTED_S
-from observe.diagnosis.calls.rules.handshakes import gateway_of, of_certificates
+from observe.diagnosis.calls.rules.handshakes import of_certificates
 from observe.traffic.edges import Source
 
 # A shorter pause in the calls of a gateway may be chance.
@@ -20,10 +20,10 @@ _REMEDY = "undo the change, or move the clients and load balancers to another li
 
 def lost_listeners(evidence: Evidence) -> Iterator[ProbableCause]:
     """Yield a cause for each gateway that was in use until it lost a port, a protocol or a certificate."""
-    for source, last_call in sorted(_last_calls(evidence).items()):
+    for source, last_call in sorted(evidence.last_gateway_calls.items()):
         if not evidence.window_s < evidence.traffic.now - last_call < WANTED_S:
             continue
-        gateway = gateway_of(evidence, source)
+        gateway = evidence.gateway_of(source)
         if gateway is None:
             continue
         # Open connections carry calls while they drain. Later calls show that the clients use another listener.
@@ -47,16 +47,6 @@ def _cause(
         # The lost listener may have been unused, and the gateway may be a quiet one.
         problem = replace(problem, severity="unknown")
     return ProbableCause(problem, noted.__eq__, is_configured=True, is_counted=False, covers={gateway.key})
-
-
-def _last_calls(evidence: Evidence) -> dict[Source, float]:
-    """Map each gateway to the Unix time of its last call to any service."""
-    last_calls: dict[Source, float] = {}
-    for callers in evidence.traffic.last_calls.values():
-        for source, called_at in callers.items():
-            if source.kind == "Gateway":
-                last_calls[source] = max(last_calls.get(source, 0.0), called_at)
-    return last_calls
 
 
 def _loss(evidence: Evidence, gateway: Resource, noted: Noted) -> str:

@@ -59,11 +59,7 @@ def conflicting_address(symptom: Symptom) -> ProbableCause | None:
 
 def member_services(evidence: Evidence, service: ServiceSummary) -> Iterator[Resource]:
     """Yield the MeshServices that a MeshMultiZoneService selects; none for another kind of service."""
-    whole = (
-        evidence.view.get(service.type, service.mesh, service.resource)
-        if service.role == "multizone"
-        else None
-    )
+    whole = evidence.declaration(service) if service.role == "multizone" else None
     if whole is None:
         return
     wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()

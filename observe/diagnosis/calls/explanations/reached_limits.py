@@ -171,7 +171,7 @@ def _is_too_short(symptom: Symptom, setting: Setting) -> bool:
         return False  # it is only as new as its mesh
     limit_s = parse_s(setting.value)
     age_s = symptom.values.errors_since - setting.policy.modified_ms / 1000
-    usual = symptom.evidence.usual.get((symptom.source, symptom.target))
+    usual = symptom.evidence.usual.get(symptom.edge)
     was_faster = usual is not None and (usual.percentile_ms(0.1) or limit_s * 1000) < limit_s * 500
     is_new = age_s < symptom.evidence.lag_s or (age_s < RECENT_POLICY_S and not was_faster)
     return is_new or (limit_s < 1 and not was_faster)

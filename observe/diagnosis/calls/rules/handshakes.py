@@ -14,7 +14,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from mesh.policy.matching.proxy import proxy_in
 from mesh.redaction import secret_references
 from mesh.resource import Resource, ResourceKey
 from observe.diagnosis.calls.comparisons.displacement import Split, harm_since, splits_of
@@ -49,21 +48,13 @@ def failed_handshakes(evidence: Evidence) -> Iterator[ProbableCause]:
         detail = _WITHOUT_ALERT if failure.reason == Reason.CANCELLED else describe(failure)
         message = f"has clients that cannot establish TLS at port {edge[1].port}"
         problem = Symptom(evidence, *edge, values, failure).problem("handshakes-failing", message, detail)
-        suspects = of_certificates(gateway_of(evidence, edge[0]))
+        suspects = of_certificates(evidence.gateway_of(edge[0]))
         cause = ProbableCause(replace(problem, severity=severity), suspects, is_configured=True)
         cause.calls[call_of(edge)] = Rates(values.rate, _unused_rate(values))
         # It may be a scanner on a quiet night, when no user would show the recovery.
         cause.lapses_when_idle = True
         date_cause(evidence, cause, edge, failure)
         yield cause
-
-
-def gateway_of(evidence: Evidence, source: Source) -> Resource | None:
-    """Return the MeshGateway that configures the connected proxies of a service, or None."""
-    for dataplane in evidence.callers(source)[:1]:
-        if meta := proxy_in(evidence.view, dataplane).gateway_meta:
-            return evidence.view.get(*meta.key)
-    return None
 
 
 def _unused_rate(values: Values) -> float:
@@ -92,9 +83,7 @@ def _severity(evidence: Evidence, edge: Edge) -> Severity | None:
 
 def _has_forwarded(evidence: Evidence, gateway: Source) -> bool:
     """Return whether a gateway has called any service in the window."""
-    start = evidence.traffic.now - evidence.window_s
-    last_calls = evidence.traffic.last_calls
-    return any(callers.get(gateway, 0.0) > start for callers in last_calls.values())
+    return evidence.last_gateway_calls.get(gateway, 0.0) > evidence.traffic.now - evidence.window_s
 
 
 def _most_risen(values: Values, usual: Values | None) -> Failure:

@@ -5,6 +5,7 @@ from http import HTTPStatus
 
 from msgspec.structs import replace
 
+from mesh.policy.binding import PERMISSION
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import Resource
 from observe.diagnosis.calls.comparisons.displacement import harm_since, splits_of
@@ -20,7 +21,7 @@ from observe.diagnosis.calls.evidence import (
     named,
     of_resources,
 )
-from observe.diagnosis.calls.explanations.causes import PERMISSION, of_routes_to
+from observe.diagnosis.calls.explanations.causes import of_routes_to
 from observe.diagnosis.calls.explanations.destinations import route_rules
 from observe.diagnosis.calls.explanations.latency import overdue
 from observe.diagnosis.calls.explanations.proxyless import proxyless_closed
@@ -101,8 +102,7 @@ def piled_up_connections(evidence: Evidence) -> Iterator[ProbableCause]:
 
 def _if_mostly_refused(symptom: Symptom) -> Severity | None:
     """Return the severity of 4xx responses that replaced no known successes, as for a service that has never worked."""
-    edge = symptom.source, symptom.target
-    now, before = splits_of(flow_of(symptom.evidence, edge), _refused_rate)
+    now, before = splits_of(flow_of(symptom.evidence, symptom.edge), _refused_rate)
     if _is_denied_elsewhere(symptom):
         return "warning"  # permissions do not depend on chance, so one call is enough
     if not now.is_mostly_bad:
@@ -120,7 +120,7 @@ def _is_denied_elsewhere(symptom: Symptom) -> bool:
     failure = symptom.failure
     if failure.status != HTTPStatus.FORBIDDEN and grpc_name(failure.grpc_status) != "PERMISSION_DENIED":
         return False
-    now, before = splits_of(flow_of(symptom.evidence, (symptom.source, symptom.target)), _refused_rate)
+    now, before = splits_of(flow_of(symptom.evidence, symptom.edge), _refused_rate)
     return not now.good and not before.good
 
 
@@ -180,14 +180,13 @@ def _route_with_filter(symptom: Symptom, *types: str) -> Resource | None:
 def _completed(cause: ProbableCause, symptom: Symptom, measure: Measure, severity: Severity) -> ProbableCause:
     """Add the severity, the instances and the calls to a cause."""
     evidence, values = symptom.evidence, symptom.values
-    edge = symptom.source, symptom.target
     if cause.problem.severity == "error":
         cause.problem = replace(cause.problem, severity=severity)
     if habit := _IF_NORMAL.get(cause.problem.code):
         cause.problem = replace(cause.problem, remedy=f"{cause.problem.remedy}; {habit}")
-    outliers_by(evidence, edge, measure).name_in(cause)
-    date_cause(evidence, cause, edge, symptom.failure)
-    cause.calls[call_of(edge)] = Rates(values.rate, measure(values))
+    outliers_by(evidence, symptom.edge, measure).name_in(cause)
+    date_cause(evidence, cause, symptom.edge, symptom.failure)
+    cause.calls[call_of(symptom.edge)] = Rates(values.rate, measure(values))
     return cause
 
 

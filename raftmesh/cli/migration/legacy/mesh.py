@@ -10,6 +10,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.removed import REMOVED
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG
+from mesh.wording import some_of
 
 type Document = dict[str, Any]
 type Given = Mapping[str, Any]
@@ -199,14 +200,16 @@ def title(resource: Given) -> str:
 
 def format_names(names: Iterable[str]) -> str:
     """Names without repetitions, at most NAMED_MAX of them."""
-    distinct = list(dict.fromkeys(names))
-    more = len(distinct) - NAMED_MAX
-    return ", ".join(distinct[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+    return some_of(list(dict.fromkeys(names)), NAMED_MAX)
 
 
 def some(**fields: Any) -> Document:
     """Return the fields that are set."""
     return {name: value for name, value in fields.items() if value not in (None, {}, [], "")}
+
+
+def is_translation(document: Given) -> bool:
+    return TRANSLATED_FROM in (document.get("labels") or {})
 
 
 def header_changes(added: Iterable[Given]) -> Document:

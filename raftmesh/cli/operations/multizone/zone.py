@@ -15,12 +15,12 @@ from mesh.formats.durations import format_s
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import complete_names
+from raftmesh.cli.names import complete_names, qualified_name
 from raftmesh.cli.operations.multizone import zone_permissions
 from raftmesh.cli.operations.multizone.zone_name import name_command
 from raftmesh.cli.operations.multizone.zone_permissions import PermissionFlags
 from raftmesh.cli.output import pluralize, show
-from raftmesh.cli.parameters import LIFETIME, TABLE, Decorator, Parsed, output_option, pass_flags, yes_option
+from raftmesh.cli.parameters import LIFETIME, TABLE, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.writing.confirmation import check_write
 from raftmesh.cli.tables import age, table
 from raftmesh.client.client import Client
@@ -32,7 +32,6 @@ from raftmesh_api.zones import (
     GET_ZONE_LINK,
     LIST_ZONE_LINKS,
     HeldDifferences,
-    UncopiedResource,
     ZoneJoinTokenRequest,
     ZoneLink,
 )
@@ -41,24 +40,7 @@ TOKEN_VALID_FOR = "365d"
 COLUMNS = ("ZONE", "STATE", "SINCE", "PEER", "VERSION", "SENT", "BEHIND", "RECEIVED", "NOT COPIED", "HELD")
 
 
-def _not_empty(text: str) -> str:
-    """Reject an empty name, with which a token would be valid for every zone."""
-    if not text:
-        raise ValueError("must not be empty")
-    return text
-
-
-zone_argument = click.argument(
-    "zone",
-    type=Parsed("zone", _not_empty, None),
-    shell_complete=complete_names("zone"),
-    help="the name of the zone",
-)
-
-
-def any_zone_argument(text: str) -> Decorator:
-    """Add the optional argument ZONE, with this help."""
-    return click.argument("zone", default="", shell_complete=complete_names("zone"), help=text)
+zone_argument = click.argument("zone", shell_complete=complete_names("zone"), help="the name of the zone")
 
 
 @group("zone")
@@ -86,7 +68,9 @@ def _global(connection: Connection) -> Client:
 
 
 @zone_group.command()
-@any_zone_argument("only this zone, with all details")
+@click.argument(
+    "zone", default="", shell_complete=complete_names("zone"), help="only this zone, with all details"
+)
 @output_option((*TABLE, "name"))
 @connection_options
 def status(zone: str, output: str, connection: Connection) -> int:
@@ -161,7 +145,7 @@ def details(link: ZoneLink, now: datetime) -> Iterator[str]:
     yield f"not copied:  {link.withheld} withheld, {link.refused} refused"
     for problem in link.problems:
         side = "the peer: " if problem.side == "peer" else ""
-        yield f"  {_named(problem)}: {side}{problem.reason}"
+        yield f"  {qualified_name(problem.kind, problem.mesh, problem.name)}: {side}{problem.reason}"
     yield f"held:        {pluralize(_held_count(link), 'difference')}"
     yield from _held_lines(link)
 
@@ -181,11 +165,6 @@ def warnings(link: ZoneLink) -> Iterator[str]:
             f"changes of {', '.join(kinds)} are held; "
             f"if they are intended, run `raftmesh confirm zone/{link.zone}`"
         )
-
-
-def _named(problem: UncopiedResource) -> str:
-    name = f"{problem.mesh}/{problem.name}" if problem.mesh else problem.name
-    return f"{problem.kind} {name}"
 
 
 # --- changing --------------------------------------------------------------------------------

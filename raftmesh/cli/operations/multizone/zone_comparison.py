@@ -12,7 +12,7 @@ Everything else stays where it is: the zone remains the origin of its policies, 
 what it kept when it left the same Global returns there.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -21,8 +21,9 @@ from mesh.documents.federation import KINDS_TO_COPY, KINDS_TO_RENAME
 from mesh.redaction import secret_references
 from mesh.resource import DISPLAY_NAME, INITIAL_IDENTITY
 from mesh.signing_secrets import LOCAL, TOKEN_KEY, token_key_prefix
+from raftmesh.cli.resources.prune import key_of
+from raftmesh_api.endpoint import Document
 
-type Document = Mapping[str, Any]
 _KEYS = (TOKEN_KEY, "dataplane-token-revocations")
 _CAS = (".ca-builtin-", ".ca-external-")
 # Fields that differ between control planes for the same resource. Kuma does not know `compatibility`.
@@ -67,8 +68,8 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
         version: Global's Kuma version. A 3.0 Mesh has no settings, and the zone keeps its own.
     """
     has_settings = _numbers(version) < (3,)
-    there = {_key(document): document for document in global_}
-    own = sorted(map(_named_as_written, zone), key=lambda item: (item["type"] != "Mesh", _key(item)))
+    there = {key_of(document): document for document in global_}
+    own = sorted(map(_named_as_written, zone), key=lambda item: (item["type"] != "Mesh", key_of(item)))
     referred = {
         (item["name"], name)
         for item in own
@@ -77,7 +78,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
     }
     missing, differing, replacing = [], [], []
     for document in own:
-        kind, mesh, name = _key(document)
+        kind, mesh, name = key_of(document)
         if kind not in KINDS_TO_COPY or (
             kind == "Secret" and name.startswith(f"{token_key_prefix(mesh)}-{LOCAL}")
         ):
@@ -88,7 +89,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
             and not name.startswith((*_KEYS, *(mesh + infix for infix in _CAS)))
         ):
             continue
-        other = there.get(_key(document))
+        other = there.get(key_of(document))
         if other is None:
             missing.append(_copied(document))
         elif _differs(document, other) and (kind != "Mesh" or has_settings):
@@ -127,10 +128,6 @@ def _named_as_written(document: Document) -> Document:
     if document["type"] not in KINDS_TO_RENAME:
         return document
     return {**document, "name": document.get("labels", {}).get(DISPLAY_NAME, document["name"])}
-
-
-def _key(document: Document) -> tuple[str, str, str]:
-    return str(document["type"]), str(document.get("mesh", "")), str(document["name"])
 
 
 def _differs(own: Document, of_global: Document) -> bool:

@@ -39,6 +39,7 @@ from raftmesh.cli.common import (
 )
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.selection import copy_operation
+from raftmesh.cli.names import qualified_name
 from raftmesh.cli.operations.multizone.zone_comparison import Comparison, compare, join_errors
 from raftmesh.cli.operations.multizone.zone_name import name_zone, preview_naming
 from raftmesh.cli.output import Progress, confirm_write, narration, pluralize, show
@@ -54,7 +55,7 @@ from raftmesh.cli.parameters import (
 )
 from raftmesh.cli.resources.export import read
 from raftmesh.cli.resources.prune import key_of
-from raftmesh.client.client import Client
+from raftmesh.client.client import Client, path_of
 from raftmesh.client.contexts import ControlPlane, address_of, token_in_environment
 from raftmesh.client.errors import NotFound
 from raftmesh_api.transport.join_token import InvalidJoinToken, is_join_token, parse_join_token
@@ -328,24 +329,20 @@ def _kept_resource_lines(zone: Client, name: str, cluster: str) -> Iterator[str]
     labels, kinds = kept_from(cluster), sorted(served.intersection(KINDS_TO_RETURN))
     kept = [item for kind in kinds for item in zone.list(kind, mesh=None, labels=labels)]
     for document in kept:
-        yield f"replaced by the version of Global: {_named(*key_of(document))}"
+        yield f"replaced by the version of Global: {qualified_name(*key_of(document))}"
     if kept:
         yield f"if Global has deleted some of these, they may stay until `raftmesh confirm zone/{name}`"
 
 
 def _lines(comparison: Comparison) -> Iterator[str]:
     for document in comparison.missing:
-        yield f"copied to Global: {_named(document['type'], document.get('mesh', ''), document['name'])}"
+        yield f"copied to Global: {qualified_name(*key_of(document))}"
     for differing in comparison.differing:
-        yield f"differs on Global: {_named(*differing[:3])}: {differing.effect}"
+        yield f"differs on Global: {qualified_name(*differing[:3])}: {differing.effect}"
     if any(item["name"].startswith(TOKEN_KEY) for item in comparison.missing):
         yield "tokens of this zone become valid in all zones; rotate their signing keys on Global afterwards"
     if not comparison.missing and not comparison.differing:
         yield "Global has everything that the proxies of this zone need"
-
-
-def _named(kind: str, mesh: str, name: str) -> str:
-    return f"{kind} {mesh}/{name}" if mesh else f"{kind} {name}"
 
 
 # --- the steps -------------------------------------------------------------------------------
@@ -396,13 +393,11 @@ def _checked(sides: Sides, body: JoinRequest) -> JoinRequest:
 def _copy(sides: Sides, documents: Sequence[Any]) -> None:
     """Write documents to Global. A raftmesh Global gets one transaction, so a Mesh never exists without its keys."""
     if documents and not sides.is_kuma:
-        operations = [copy_operation(document) for document in documents]
-        sides.global_.call("POST", "/transactions", body={"operations": operations})
+        sides.global_.transact(map(copy_operation, documents))
         return
     for document in documents:
-        kind = KINDS[document["type"]]
-        base = f"/meshes/{document['mesh']}" if kind.scope == "mesh" else ""
-        sides.global_.call("PUT", f"{base}/{kind.path}/{document['name']}", body=document)
+        kind, mesh, name = key_of(document)
+        sides.global_.call("PUT", path_of(KINDS[kind], mesh, name), body=document)
 
 
 def _token(flags: JoinFlags, sides: Sides) -> str:

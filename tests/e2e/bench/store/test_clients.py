@@ -29,7 +29,7 @@ async def answered(ask, *arguments: object) -> bool:  # type: ignore[no-untyped-
 @pytest.fixture
 async def replica(tmp_path: Path) -> AsyncIterator[EmbeddedStore]:
     store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
-    service = TcpService(store.replica, str(tmp_path / "n1.sock"))
+    service = TcpService(store, str(tmp_path / "n1.sock"))
     await service.start()
     yield store
     await service.close()
@@ -46,7 +46,7 @@ async def ours(replica: EmbeddedStore, tmp_path: Path) -> AsyncIterator[Raftmesh
 
 async def test_raftmesh_client_writes_and_reads(replica: EmbeddedStore, ours: Raftmesh) -> None:
     assert await answered(ours.put, 7, b"value")
-    record = replica.replica.core.machine.state.get(Key("Bench", "default", "k7"))
+    record = replica.core.machine.state.get(Key("Bench", "default", "k7"))
     assert record is not None and record.value == b"value"
     assert await answered(ours.read, 7)
     assert not await answered(ours.read, 8), "a read of nothing is a failure of the benchmark"

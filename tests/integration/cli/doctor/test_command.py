@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import transaction_of
+from dp.ports import free_ports
 from mesh.records import LAST_BACKUP
 from mesh.view import View
 from observe.diagnosis.analyzers.host import certificate_check
@@ -97,6 +98,19 @@ async def test_doctor_validates_a_config_file_without_creating_the_data_director
     file.write_text("raft: {dataDirectory: x}\nworkers: 0\n")
     ran = await cli("doctor", "--config", str(file))
     assert (ran.status, "raft.dataDirectory" in ran.out, "workers" in ran.out) == (1, True, True)
+
+
+@pytest.mark.parametrize("profile", ["auto", "compatible"])
+async def test_a_config_file_has_the_open_access_of_a_new_cluster_unless_it_names_another_profile(
+    cli: Cli, tmp_path: Path, profile: str
+) -> None:
+    file = tmp_path / "config.yaml"
+    file.write_text(
+        f"defaults: {{securityProfile: {profile}}}\napiServer: {{http: {{port: {free_ports(1)[0]}}}}}\n"
+    )
+    ran = await cli("doctor", "replicas", "--config", str(file))
+    assert "open access" in ran.out
+    assert ("users without a role may write" in ran.out) == (profile == "compatible")
 
 
 @pytest.mark.parametrize(
@@ -201,6 +215,17 @@ async def test_doctor_reports_a_missing_or_never_connected_dataplane_as_an_error
     found = await checks(cli, api, status=1)
     assert found["no-healthy-endpoint", "error"].startswith("Service web has no healthy endpoint")
     assert await checks(cli, api, "replicas") == {}
+
+
+async def test_a_mesh_without_permissions_is_no_error_of_a_healthy_proxy(api: Api, cli: Cli) -> None:
+    await api.put("/meshes/shop", SHOP)
+    networking = WEB["networking"] | {"outbound": []}
+    await api.put("/meshes/shop/dataplanes/web-1", WEB | {"mesh": "shop", "networking": networking})
+    stream = {"connectTime": "2026-01-01T00:00:00Z"}
+    insight = {"type": "DataplaneInsight", "mesh": "shop", "name": "web-1", "subscriptions": [stream]}
+    await api.store.submit(transaction_of(insight))
+    assert "raftmesh mesh allow" in (await checks(cli, api, status=1))["traffic-denied", "error"]
+    assert ("traffic-denied", "warning") in await checks(cli, api, "dataplane", "web-1", "--mesh=shop")
 
 
 async def test_an_outbound_to_a_missing_service_or_port_is_reported(api: Api, cli: Cli) -> None:

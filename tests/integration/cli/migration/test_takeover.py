@@ -125,6 +125,19 @@ async def test_default_policies_deleted_in_the_source_are_deleted_in_the_target(
     assert "meshServices" not in (await target.get("/meshes/default")).json
 
 
+async def test_takeover_announces_that_the_initial_identity_gives_way_to_the_copied_mesh(
+    make_api: ApiFactory, serve: Serve, cli: Cli
+) -> None:
+    target = await make_api(KUMA_MODE="global", RAFTMESH_DEFAULTS_MTLS="true", **NEW_INSTALLATION)
+    live = target.worker.live
+    while live.view.get("MeshIdentity", "default", "main") is None:
+        assert await live.wait_for(live.index + 1, 20.0)
+    ran = await cli("migrate", "kuma", "--global", "--address", await kuma(serve), "--yes", api=target)
+    assert (await target.get("/meshidentities")).json["total"] == 0
+    assert "delete MeshIdentity default/main: " in ran.out, ran.out + ran.err
+    assert "only in the target" not in ran.out
+
+
 async def test_takeover_deletes_the_default_mesh_of_the_target_if_the_source_has_none(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:

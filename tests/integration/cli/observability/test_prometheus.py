@@ -17,9 +17,9 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
+from chaos.harness.api_client import FAILURES
 from chaos.trials import path_of
 from chaos.waiting import Timeout, eventually
-from cp.net.api_client import FAILURES
 from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.cli import main

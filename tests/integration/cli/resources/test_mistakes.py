@@ -2,6 +2,7 @@
 
 import json
 
+import msgspec
 import pytest
 import yaml
 
@@ -102,7 +103,7 @@ async def test_printed_text_that_looks_like_a_variable_is_applied_back(api, cli,
 
 async def test_a_copy_is_accepted_with_a_warning(api):
     await api.mesh()
-    operation = copy_operation(yaml.safe_load(PERMISSION % "newInKuma: true"))
+    operation = msgspec.to_builtins(copy_operation(yaml.safe_load(PERMISSION % "newInKuma: true")))
     (result,) = (await api.call("POST", "/transactions", {"operations": [operation]})).json["results"]
     assert result["warnings"][0].startswith("spec.targetRef.newInKuma: unknown field")
 
@@ -115,7 +116,8 @@ async def test_an_unknown_field_in_an_envoy_resource_is_rejected_unless_it_is_a_
     assert (
         answer.status == 400 and "unknown field connectTimeuot; did you mean connectTimeout?" in answer.text
     )
-    assert (await api.call("POST", "/transactions", {"operations": [copy_operation(patch)]})).status == 200
+    operation = msgspec.to_builtins(copy_operation(patch))
+    assert (await api.call("POST", "/transactions", {"operations": [operation]})).status == 200
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from cp.auth.builtin_roles import PREFIX
 from cp.auth.rights import Right
 from cp.auth.tokens import new_key
 from cp.pki.certificates.x509 import Ca, Pair, new_ca, self_signed
-from cp.process.extensions import all_routes
 from mesh.registry import KINDS
+from scripts.reference.routes import all_routes
 from tests.support.cli.running import Cli
 from tests.support.cp.api.planted import LOG, POLICIES, ZIPKIN, planted_world
 from tests.support.cp.api.resources.history import forget_recent_commits

@@ -123,7 +123,7 @@ async def survives(documents: dict[str, Json], directory: Path) -> None:
             shown = redacted_document(found[name])
             expected = {key: value for key, value in shown.items() if key not in hidden}
             assert {key: value for key, value in written(each).items() if key not in hidden} == expected
-        await served.store.replica.admin.snapshot()
+        await served.store.run(served.store.core.admin.snapshot())
         with (directory / "backup").open("wb") as file:
             async for chunk in served.store.backup():
                 file.write(chunk)

@@ -12,9 +12,9 @@ from cp.api.routing import PARAMETER, Route
 from cp.auth.builtin_roles import MESH_OWNER, READ_ONLY, SERVICE_OWNER, group_of
 from cp.auth.rights import Right, Scope
 from cp.auth.users import ONLY_MESH
-from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from observe.traffic.service import Traffic
+from scripts.reference.routes import all_routes
 from tests.support.cp.api.resources.history import forget_recent_commits
 from tests.support.cp.auth.access import SETTINGS, apply, binding, role, until_there, user
 from tests.support.cp.worker import Api, ApiFactory

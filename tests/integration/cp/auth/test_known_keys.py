@@ -14,10 +14,10 @@ import pytest
 from chaos.stored_resources import transaction_of, unvalidated
 from cp.auth.rights import Right
 from cp.auth.tokens import new_key
-from cp.process.extensions import all_routes
 from cp.process.logs import JsonFormatter, TextFormatter
 from mesh.redaction import may_hold_keys
 from mesh.registry import KINDS
+from scripts.reference.routes import all_routes
 from tests.support.certificates import make_certificate
 from tests.support.cp.worker import Api, ApiFactory
 

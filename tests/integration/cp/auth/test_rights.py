@@ -10,8 +10,8 @@ from cp.auth import tokens
 from cp.auth.rights import Right
 from cp.auth.token_claims import user_claims
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.process.extensions import all_routes
 from mesh.admission.defaults import default_access
+from scripts.reference.routes import all_routes
 from tests.support.cp.worker import Api, ApiFactory
 
 OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)

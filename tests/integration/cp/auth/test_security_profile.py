@@ -1,6 +1,7 @@
 """A new cluster has safe defaults, and an upgraded one keeps its behaviour."""
 
 import asyncio
+import json
 import os
 import socket
 from pathlib import Path
@@ -16,11 +17,12 @@ from cp.runtime.settings.loader import load
 from mesh.features import version_record
 from mesh.records import STRICT_PROFILE
 from raftstore.errors import Unavailable
-from raftstore.service.backup import backup, read_backup
+from raftstore.service.backup import read_backup
 from raftstore.state.snapshot import header_of
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.access import apply, until_there, user
 from tests.support.cp.worker import ENVIRON, Api, ApiFactory
+from tests.support.raftstore.state.snapshot import write_backup
 
 __all__ = ["cli"]
 
@@ -61,7 +63,7 @@ async def test_files_restored_by_root_are_owned_by_the_owner_of_the_data_directo
     api: Api, cli: Cli, tmp_path: Path
 ) -> None:
     state = api.store.state
-    backup(
+    write_backup(
         tmp_path / "backup", header_of(state, term=1, voters=("a",), cluster_id="a", index=state.index), state
     )
     data = tmp_path / "data"
@@ -78,7 +80,7 @@ async def test_restore_invalidates_user_tokens_by_default_only_under_the_strict_
 ) -> None:
     eve = await user(api, "eve", "mesh-system:admin")
     state = api.store.state
-    backup(
+    write_backup(
         tmp_path / "backup", header_of(state, term=1, voters=("a",), cluster_id="a", index=state.index), state
     )
     flags = ["--user-token-key", "keep" if is_new else "replace"] if is_overridden else []
@@ -90,6 +92,17 @@ async def test_restore_invalidates_user_tokens_by_default_only_under_the_strict_
     restored = await make_api(store, RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
     assert (await restored.get("/meshes", headers=await user(restored, "ann"))).status == 200
     assert (await restored.get("/meshes", headers=eve)).status == (401 if is_new != is_overridden else 200)
+
+
+async def test_restore_reports_as_many_records_as_the_backup_has(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await until_there(api, "GlobalSecret", "admin-user-token")
+    state, file = api.store.state, tmp_path / "backup"
+    header = header_of(state, term=1, voters=("a",), cluster_id="a", index=state.index)
+    write_backup(file, header, state)
+    ran = await cli("restore", str(file), f"--data-dir={tmp_path}/text")
+    assert ran.out.startswith(f"restored {header.records} records ")
+    ran = await cli("restore", str(file), f"--data-dir={tmp_path}/json", "--output=json")
+    assert json.loads(ran.out)["records"] == header.records
 
 
 async def test_plain_http_of_a_new_cluster_is_only_on_loopback(is_new: bool) -> None:

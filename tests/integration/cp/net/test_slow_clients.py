@@ -56,7 +56,7 @@ async def served(
     await runner.setup()
     opened = socket.create_server(("127.0.0.1", 0))
     opened.setblocking(False)
-    site = Site(runner, opened, ssl_context=None, backlog=16, timeouts=ClientTimeouts(head_s, write_s))
+    site = Site(runner, opened, None, ClientTimeouts(head_s, write_s))
     await site.start()
     try:
         yield opened.getsockname()[1], site.timeouts

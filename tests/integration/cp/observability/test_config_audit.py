@@ -13,6 +13,7 @@ from chaos.builders import TRANSPARENT, dataplane, mesh
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from cp.observability.config_audit import Auditor
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
@@ -21,7 +22,6 @@ from tests.support.xds.envoy.audit import API, changed, snapshot_of, world
 from tests.support.xds.envoy.worlds import node, resource
 from xds.envoy.proxies.audit import Difference, audit
 from xds.envoy.proxies.derived_config import DerivedConfigSource
-from xds.server.ads_server import AdsServer
 from xds.types import CLUSTER
 
 
@@ -29,7 +29,7 @@ from xds.types import CLUSTER
 async def connected(
     source: DerivedConfigSource, connections: Connections, name: str = "web"
 ) -> AsyncIterator[None]:
-    server = AdsServer(source, admit_all(), observers=[connections])
+    server = ListeningAdsServer(source, admit_all(), observers=[connections])
     channel = grpc.aio.insecure_channel(f"127.0.0.1:{await server.start('127.0.0.1:0')}")
     client = Client(FakeEnvoy(f"default.{name}"), channel, {})
     await client.until(lambda envoy: API in envoy.resources.get(CLUSTER, {}))

@@ -30,7 +30,7 @@ async def test_a_disk_failure_in_the_store_stops_the_replica_with_that_error(tmp
     store = await EmbeddedStore.open(StoreConfig("n1", str(tmp_path / "data")))
     serving = asyncio.create_task(serve(asyncio.Event(), store, config))
     await asyncio.sleep(0)
-    store.replica.fail(DiskFailed("writing log segment 1: Input/output error"))
+    store.fail(DiskFailed("writing log segment 1: Input/output error"))
     with pytest.raises(DiskFailed, match="Input/output error"):
         await asyncio.wait_for(serving, WAIT_S)
     await store.close()

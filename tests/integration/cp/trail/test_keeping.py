@@ -55,7 +55,8 @@ async def test_filters_find_changes_in_chunks_and_after_them(api: Api) -> None:
     assert await revisions(api, until_ms=everything[0].time_ms - 1) == []
     assert await revisions(api, mesh="other") == []
     assert await trail.count(Filter(kind="MeshTimeout", mesh="default")) == 603
-    assert sum(segment.revisions for segment in await trail.segments()) == 604
+    contents = await trail.contents()
+    assert sum(chunk.parts for chunk in contents.chunks) + len(contents.parts) == 604
     assert await trail.beginning() == (0, 0)
 
 

@@ -13,7 +13,7 @@ from cp.pki.encryption.rotation import rotate
 from cp.runtime.provenance import ACTOR
 from cp.trail.keeper import Keeper
 from cp.trail.marking import marked
-from cp.trail.reading import resource_after, resource_before
+from cp.trail.reading import resource_before
 from mesh.features import version_record
 from mesh.records import CLUSTER_IP, RESTORE_EPOCH
 from mesh.records.values import Epoch
@@ -59,9 +59,11 @@ async def test_a_change_has_its_author_reason_and_both_values(api: Api) -> None:
     first, second, third = await revisions(api, kind="MeshTimeout")
     assert [(each.index, each.cause) for each in (first, second)] == [(created, "first"), (updated, "second")]
     assert (second.actor, second.via) == ("mesh-system:admin", api.worker.config.raft.node_id)
-    assert resource_before(first, first.changes[0]) is None
+    assert resource_before(first.changes[0]) is None
     assert b'"1s"' in second.changes[0].before
-    assert resource_after(second, second.changes[0]).spec == resource_before(third, third.changes[0]).spec
+    assert (
+        second.changes[0].after == third.changes[0].before and resource_before(third.changes[0]).name == "t"
+    )
     assert third.changes[0].is_deleted
 
 

@@ -99,8 +99,9 @@ def test_relay_limits_the_bytes_forwarded_before_a_zone_is_authenticated() -> No
         def is_closing(self) -> bool:
             return False
 
-    client, server, half = Wire(), Wire(), listener._Half(lambda: None, b"ab", allowance=4)
+    client, server, half = Wire(), Wire(), listener._Half(lambda: None, allowance=4)
     half.connection_made(client)
+    half.data_received(b"ab")
     half.join(server)
     half.data_received(b"cdef")
     assert (server.written, client.is_paused) == (b"abcd", True)

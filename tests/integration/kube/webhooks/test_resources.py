@@ -18,7 +18,7 @@ from kube.resources.conversion import admit
 from kube.webhooks import server
 from kube.webhooks.resources import ResourceWebhooks
 from kube.webhooks.reviews import Request, Response
-from observe.diagnosis import consequences
+from observe import reviewer
 from observe.traffic.service import Traffic
 from raftmesh_base.json_types import Json
 from raftstore.types import Key, Put, Txn
@@ -138,7 +138,7 @@ async def test_webhook_warnings_name_the_affected_callers_only_for_verified_requ
     zone.report(web=[load(API)])
     monkeypatch.setattr(api.worker.services.get(Traffic), "collector", zone.collector)
     monkeypatch.setattr(api.worker.services.get(Traffic), "clock", lambda: zone.now)
-    monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
+    monkeypatch.setattr(reviewer, "CHECK_S", 30.0)  # for slow machines
     for new in (obj | {"spec": allowing("job")["spec"]}, None):
         assert "calls from web to api:80" in str((await webhook.review(new, obj, is_verified=True)).warnings)
         warnings = str((await webhook.review(new, obj)).warnings)

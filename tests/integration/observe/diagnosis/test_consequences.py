@@ -8,6 +8,7 @@ import pytest
 
 from chaos.builders import MTLS, dataplane, mesh, mesh_service, mesh_timeout, policy
 from cp.write import impact
+from observe import reviewer
 from observe.diagnosis import consequences
 from observe.traffic.service import Traffic
 from raftmesh_base.json_types import Json
@@ -30,7 +31,7 @@ async def calling(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     zone.report(web=[load(API)])
     monkeypatch.setattr(api.worker.services.get(Traffic), "collector", zone.collector)
     monkeypatch.setattr(api.worker.services.get(Traffic), "clock", lambda: zone.now)
-    monkeypatch.setattr(consequences, "CHECK_S", 30.0)  # for slow machines
+    monkeypatch.setattr(reviewer, "CHECK_S", 30.0)  # for slow machines
     return api
 
 
@@ -151,7 +152,7 @@ async def test_impact_check_warns_of_an_unresponsive_replica_and_still_reports_d
     calling: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(calling.worker.services.get(Traffic), "_workers", Silent())
-    monkeypatch.setattr(consequences, "CHECK_S", 0.02)
+    monkeypatch.setattr(reviewer, "CHECK_S", 0.02)
     ended, unchecked = (await calling.put(f"{PERMISSION}?check=30s", allowing("job"))).json["warnings"]
     assert DENIED in ended and "not all replicas responded" in unchecked
 
@@ -161,7 +162,7 @@ async def test_a_write_succeeds_with_a_warning_if_its_impact_check_times_out_or_
 ) -> None:
     late = await calling.put(f"{PERMISSION}?check=1ns", allowing("job"))
     assert late.status == 200 and "did not finish" in late.text
-    monkeypatch.setattr(consequences, "CHECK_BURST", 0)
+    monkeypatch.setattr(reviewer, "CHECK_BURST", 0)
     assert "busy with other writes" in (await calling.put(PERMISSION, allowing("web"))).text
     assert (await calling.put(f"{PERMISSION}?check=1h", allowing("job"))).status == 400
     assert "spiffe://default/web" in (await calling.get(PERMISSION)).text

@@ -151,7 +151,7 @@ def skew_clock(api: Api, patch: pytest.MonkeyPatch) -> None:
 
 
 def stall_controller(api: Api, patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(api.worker.services.get_or_create(Stalls), "stalled_controllers", lambda: "generators")
+    patch.setattr(api.worker.services.get(Stalls), "stalled_controllers", lambda: "generators")
 
 
 def fill_history(api: Api, patch: pytest.MonkeyPatch) -> None:
@@ -587,7 +587,7 @@ EXAMPLES = {
     ),
     "check_upgrade": Example("upgrade", "is not finished", stored=[records.CLUSTER_VERSION.resource(2)]),
     "check_proxy_releases": Example(
-        "upgrade", "older than the runner of web", stored=[WEB, runner_insight("web", "99.0.0")]
+        "upgrade", "the runner of web is newer", stored=[WEB, runner_insight("web", "99.0.0")]
     ),
     "check_zone_releases": Example(
         "upgrade",
@@ -783,4 +783,4 @@ async def webhook_warnings(document: Json, api: Api) -> Sequence[str]:
 @pytest.fixture(autouse=True)
 def patient_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The webhook cannot ask for more time on a slow machine."""
-    monkeypatch.setattr("observe.diagnosis.consequences.CHECK_S", 30.0)
+    monkeypatch.setattr("observe.reviewer.CHECK_S", 30.0)

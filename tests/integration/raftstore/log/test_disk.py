@@ -76,7 +76,7 @@ def test_a_log_on_real_files_reopens(tmp_path: Path) -> None:
         wal.add(b"x" * 50, index, 1)
         wal.flush()
     wal.drop_to(15)
-    wal._destroy()
+    wal.close()
     again = Wal.open(RealDisk(tmp_path), cluster_id="c", node_id="n", segment_bytes=300)
     assert again.last_index == 20 and again.first_index <= 15
     again.close()

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,6 +9,7 @@ import pytest
 from chaos.waiting import eventually
 from raftstore.log.data_directory import read_meta
 from raftstore.replica.asyncio_replica import Replica
+from tests.support.raftstore.lost_disk import set_data_aside
 from tests.support.raftstore.replicas import Replicas, put, read
 
 
@@ -22,8 +22,8 @@ async def three(tmp_path: Path) -> AsyncIterator[Replicas]:
 
 
 async def start_anew(three: Replicas, node_id: str) -> Replica:
-    """As an operator would: once with recover_from_peers."""
-    config = replace(three.configs[node_id], recover_from_peers=True)
+    config = three.configs[node_id]
+    set_data_aside(config.data_dir)
     three.running[node_id] = await Replica.start(config)
     return three.running[node_id]
 

@@ -13,7 +13,7 @@ from raftstore.settings import StoreConfig
 @pytest.fixture
 async def replica(tmp_path: Path) -> AsyncIterator[Replica]:
     store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
-    yield store.replica
+    yield store
     await store.close()
 
 
@@ -31,7 +31,9 @@ async def test_invalid_addresses_from_a_peer_are_rejected(replica: Replica, know
 async def test_peer_addresses_are_updated_in_memory_even_if_saving_them_fails(
     replica: Replica, tmp_path: Path
 ) -> None:
-    (tmp_path / "data" / "addresses.tmp").mkdir()
+    cache = tmp_path / "data" / "addresses.json"
+    cache.unlink(missing_ok=True)
+    cache.mkdir()
     assert replica.core.admin.frame("n2", "addresses", ("addresses", {"n3": "h3:1"}))
     assert replica.core.addresses.known["n3"] == "h3:1"
-    assert not (tmp_path / "data" / "addresses.json").exists()
+    assert not cache.is_file()

@@ -44,7 +44,7 @@ class Served:
 
     async def up(self) -> None:
         self.embedded = await EmbeddedStore.open(self.config)
-        self.service = Service(self.embedded.replica, self.path)
+        self.service = Service(self.embedded, self.path)
         await self.service.start()
 
     async def down(self) -> None:
@@ -100,7 +100,7 @@ async def test_errors_keep_their_type_across_the_socket(served: Served) -> None:
     with pytest.raises(Refused, match="node id 'a b'"):
         await served.client.add("a b", "h:1")
     outcome = await served.client.submit(put("a"))
-    served.embedded.replica.core.feed.compact(outcome.index)
+    served.embedded.core.feed.compact(outcome.index)
     with pytest.raises(Compacted):
         await anext(served.client.feed(0))
 
@@ -195,8 +195,8 @@ async def test_change_feed_sends_a_new_snapshot_if_its_resume_index_was_compacte
     await served.service.close()  # the worker's view of the store is cut off
     for number in range(30):
         await served.embedded.submit(put(f"unseen{number}"))
-    served.embedded.replica.core.feed.compact(served.embedded.replica.core.feed.head)
-    served.service = Service(served.embedded.replica, served.path)
+    served.embedded.core.feed.compact(served.embedded.core.feed.head)
+    served.service = Service(served.embedded, served.path)
     await served.service.start()
     await eventually(lambda: sum(isinstance(item, SnapshotEnd) for item in items) == 2, "a second snapshot")
     start = [item for item in items if isinstance(item, SnapshotStart)][-1]
@@ -228,7 +228,7 @@ async def test_a_malformed_request_closes_only_its_connection(served: Served) ->
 
 
 async def test_a_dead_socket_is_replaced_and_a_live_one_is_not(served: Served, tmp_path: Path) -> None:
-    second = Service(served.embedded.replica, served.path)
+    second = Service(served.embedded, served.path)
     with pytest.raises(AddressInUse, match=r"store\.sock"):
         await second.start()
     await second.close()
@@ -236,7 +236,7 @@ async def test_a_dead_socket_is_replaced_and_a_live_one_is_not(served: Served, t
     dead = tmp_path / "dead.sock"
     with socket.socket(socket.AF_UNIX) as leftover:
         leftover.bind(str(dead))
-    service = Service(served.embedded.replica, str(dead))
+    service = Service(served.embedded, str(dead))
     await service.start()
     await service.close()
     assert not dead.exists()
@@ -254,7 +254,7 @@ async def test_a_commit_is_encoded_once_for_all_who_read_it(served: Served) -> N
 async def test_a_request_that_fails_unexpectedly_ends_its_connection(served: Served) -> None:
     """Else whoever asked would wait for ever."""
     await served.client.submit(put("a"))
-    replica = served.embedded.replica
+    replica = served.embedded
     machine, replica.core.machine = replica.core.machine, None  # type: ignore[assignment]
     try:
         async with asyncio.timeout(DEADLINE_S):

@@ -10,7 +10,7 @@ from chaos.sim.world.cluster import STEP_S
 from chaos.sim.world.coverage import Coverage, Reached
 from chaos.simulate import main
 
-# Situations that 12 schedules need not reach; `make sim` requires all of them.
+# Situations that a few schedules need not reach; `make sim` requires all of them.
 SELDOM = {
     Reached.STALLED_STEPS_DOWN,
     Reached.FULL_STEPS_DOWN,
@@ -39,7 +39,8 @@ SELDOM = {
 @pytest.mark.long
 def test_invariants_hold_under_random_faults_which_reach_the_expected_situations() -> None:
     reached = Coverage()
-    for seed in range(12):
+    # The last one moves a host.
+    for seed in (*range(12), 15):
         schedule = Schedule(seed)
         violation = schedule.violation()
         assert violation is None, (

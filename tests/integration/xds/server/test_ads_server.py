@@ -10,6 +10,7 @@ import pytest
 
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener
 from tests.support.xds.server.ads_server import TokenAdmission, complete, has, mesh, serving
@@ -17,7 +18,7 @@ from xds.config_source import NodeInfo
 from xds.limits import UNVERIFIED_REQUEST_BYTES_MAX
 from xds.proto import msg, serialize
 from xds.protocol.effects import Acked, Effect, Nacked, Send
-from xds.server.ads_server import SERVICE, SOTW_METHOD, STOPPING, AdsServer
+from xds.server.ads_server import SERVICE, SOTW_METHOD, STOPPING
 from xds.server.stream import Stream
 from xds.server.stream_admission import RateLimiter
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
@@ -52,14 +53,14 @@ class BrokenAdmission:
 
 
 async def test_a_proxy_receives_clusters_listeners_and_the_resources_that_they_reference() -> None:
-    async with serving(AdsServer(mesh(), admit_all())) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "dataplane"}, "backend")
         await connect(envoy).until(complete)
 
 
 async def test_config_source_receives_the_node_id_cluster_and_metadata() -> None:
     source = mesh()
-    async with serving(AdsServer(source, admit_all())) as connect:
+    async with serving(ListeningAdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "ingress"}, "backend")
         await connect(envoy).until(complete)
         node = source.handles[0].node
@@ -72,7 +73,7 @@ async def test_config_source_receives_the_node_id_cluster_and_metadata() -> None
 
 async def test_a_change_reaches_every_proxy() -> None:
     source = mesh()
-    async with serving(AdsServer(source, admit_all())) as connect:
+    async with serving(ListeningAdsServer(source, admit_all())) as connect:
         connections = [connect(FakeEnvoy(f"default.dp-{i}")) for i in range(5)]
         for connection in connections:
             await connection.until(complete)
@@ -82,14 +83,14 @@ async def test_a_change_reaches_every_proxy() -> None:
             await connection.until(lambda e: e.resources[ENDPOINT]["backend"] == update[1].body)
 
 
-async def acknowledged(server: AdsServer) -> None:
+async def acknowledged(server: ListeningAdsServer) -> None:
     """Wait until no response is in flight: the next stream would repeat it."""
     await eventually(lambda: all(stream.session.quiet() for stream in server.streams()))
 
 
 async def test_a_reconnecting_proxy_is_sent_only_changed_resources() -> None:
     source = mesh()
-    async with serving(server := AdsServer(source, admit_all())) as connect:
+    async with serving(server := ListeningAdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
@@ -106,7 +107,7 @@ async def test_a_reconnecting_proxy_is_sent_only_changed_resources() -> None:
 
 async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_keeps_it() -> None:
     source = mesh()
-    async with serving(server := AdsServer(source, admit_all())) as connect:
+    async with serving(server := ListeningAdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
@@ -124,7 +125,7 @@ async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_ke
 
 async def test_a_nack_is_recorded_only_for_the_proxy_that_sent_it() -> None:
     source, journal = mesh(), Journal()
-    server = AdsServer(source, admit_all(), observers=[journal])
+    server = ListeningAdsServer(source, admit_all(), observers=[journal])
     async with serving(server) as connect:
         picky = FakeEnvoy(
             "default.picky", judge=lambda t, name, _: "no such filter" if name == "bad" else None
@@ -144,7 +145,7 @@ async def test_a_nack_is_recorded_only_for_the_proxy_that_sent_it() -> None:
 
 async def test_observers_are_notified_of_stream_open_close_and_sent_responses() -> None:
     journal = Journal()
-    async with serving(AdsServer(mesh(), admit_all(), observers=[journal])) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all(), observers=[journal])) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
         await connection.until(complete)
         await eventually(lambda: sum(isinstance(effect, Acked) for effect in journal.effects) == 4)
@@ -156,7 +157,9 @@ async def test_observers_are_notified_of_stream_open_close_and_sent_responses() 
 
 async def test_a_stream_with_an_invalid_token_is_rejected_before_it_gets_configuration() -> None:
     source, journal = mesh(), Journal()
-    async with serving(AdsServer(source, admit_all(authenticator=TokenAdmission()), [journal])) as connect:
+    async with serving(
+        ListeningAdsServer(source, admit_all(authenticator=TokenAdmission()), [journal])
+    ) as connect:
         await connect(FakeEnvoy("default.dp-1"), authorization="secret").until(complete)
         refused = connect(FakeEnvoy("default.dp-2", wildcards=ONE_REQUEST), authorization="wrong")
         code, detail = await refused.ended()
@@ -168,7 +171,7 @@ async def test_a_stream_with_an_invalid_token_is_rejected_before_it_gets_configu
 async def test_an_authentication_exception_is_logged_and_closes_the_stream_as_internal_without_details(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async with serving(AdsServer(mesh(), admit_all(authenticator=BrokenAdmission()))) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all(authenticator=BrokenAdmission()))) as connect:
         code, detail = await connect(FakeEnvoy("default.dp-1")).ended()
         assert code == "INTERNAL"
         assert "fire" not in detail
@@ -176,7 +179,7 @@ async def test_an_authentication_exception_is_logged_and_closes_the_stream_as_in
 
 
 async def test_shutdown_closes_streams_with_unavailable() -> None:
-    server = AdsServer(mesh(), admit_all())
+    server = ListeningAdsServer(mesh(), admit_all())
     async with serving(server) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
         await connection.until(complete)
@@ -192,7 +195,7 @@ async def test_large_requests_need_a_valid_token(token: str) -> None:
     def token_id(headers: Mapping[str, str]) -> str | None:
         return "one" if headers.get("authorization") == "secret" else None
 
-    server = AdsServer(mesh(), admit_all(authenticator=TokenAdmission(), token_id=token_id))
+    server = ListeningAdsServer(mesh(), admit_all(authenticator=TokenAdmission(), token_id=token_id))
     async with serving(server) as connect:
         envoy = FakeEnvoy(
             "default.dp-1",
@@ -210,7 +213,7 @@ async def test_large_requests_need_a_valid_token(token: str) -> None:
 async def test_clients_without_a_token_are_rejected_without_entering_the_admission_queue() -> None:
     """Who waits holds up those behind, and who has nothing goes first: a few such clients kept all proxies out."""
     gate = RateLimiter(rate=0.001, burst=1)
-    server = AdsServer(mesh(), admit_all(authenticator=TokenAdmission(), rate_limiter=gate))
+    server = ListeningAdsServer(mesh(), admit_all(authenticator=TokenAdmission(), rate_limiter=gate))
     async with serving(server) as connect:
         for number in range(3):
             unknown = connect(FakeEnvoy(f"default.unknown-{number}", wildcards=ONE_REQUEST))
@@ -222,7 +225,7 @@ async def test_clients_without_a_token_are_rejected_without_entering_the_admissi
 async def test_a_reconnect_storm_admits_unconfigured_proxies_first() -> None:
     """Ten proxies come back with what they have, then two come with nothing; one is let in at a time."""
     journal = Journal()
-    server = AdsServer(mesh(), admit_all(rate_limiter=RateLimiter(rate=100, burst=1)), [journal])
+    server = ListeningAdsServer(mesh(), admit_all(rate_limiter=RateLimiter(rate=100, burst=1)), [journal])
     async with serving(server) as connect:
         first = FakeEnvoy("default.first")
         await connect(first).until(lambda envoy: ROUTE in envoy.resources)
@@ -241,7 +244,7 @@ async def test_a_reconnect_storm_admits_unconfigured_proxies_first() -> None:
 
 
 async def test_shutdown_closes_streams_gradually() -> None:
-    server = AdsServer(mesh(), admit_all(), drain_rate=5)
+    server = ListeningAdsServer(mesh(), admit_all(), drain_rate=5)
     async with serving(server) as connect:
         connections = []
         for number in range(4):
@@ -256,7 +259,7 @@ async def test_shutdown_closes_streams_gradually() -> None:
 
 
 async def test_shutdown_does_not_wait_for_a_slow_drain_rate_beyond_the_grace_period() -> None:
-    server = AdsServer(mesh(), admit_all(), drain_rate=0.1)
+    server = ListeningAdsServer(mesh(), admit_all(), drain_rate=0.1)
     async with serving(server) as connect:
         connections = [connect(FakeEnvoy(f"default.dp-{number}")) for number in range(4)]
         for connection in connections:
@@ -266,12 +269,12 @@ async def test_shutdown_does_not_wait_for_a_slow_drain_rate_beyond_the_grace_per
 
 
 async def test_a_request_without_a_node_ends_the_stream() -> None:
-    async with serving(AdsServer(mesh(), admit_all())) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all())) as connect:
         assert (await connect(FakeEnvoy("", wildcards=ONE_REQUEST)).ended())[0] == "INVALID_ARGUMENT"
 
 
 async def test_a_client_without_a_first_request_gets_deadline_exceeded() -> None:
-    async with serving(AdsServer(mesh(), admit_all(), first_request_timeout=0.05)) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all(), first_request_timeout=0.05)) as connect:
         silent = FakeEnvoy("default.dp-1", wildcards=())
         assert (await connect(silent).ended())[0] == "DEADLINE_EXCEEDED"
 
@@ -280,12 +283,12 @@ async def test_a_large_configuration_arrives_whole() -> None:
     source = StaticSource()
     source.put(*(cluster(f"c{i}") for i in range(2000)))
     source.put(*(endpoints(f"c{i}", 80) for i in range(2000)))
-    async with serving(AdsServer(source, admit_all())) as connect:
+    async with serving(ListeningAdsServer(source, admit_all())) as connect:
         await connect(FakeEnvoy("default.dp-1")).until(lambda e: len(e.resources.get(ENDPOINT, ())) == 2000)
 
 
 async def test_state_of_the_world_is_served_too() -> None:
-    server = AdsServer(mesh(), admit_all())
+    server = ListeningAdsServer(mesh(), admit_all())
     port = await server.start("127.0.0.1:0")
     try:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -301,9 +304,3 @@ async def test_state_of_the_world_is_served_too() -> None:
             call.cancel()
     finally:
         await server.stop(0)
-
-
-async def test_an_unbindable_listen_address_raises_an_error_that_names_it() -> None:
-    async with serving(AdsServer(mesh(), admit_all())):
-        with pytest.raises(OSError, match=r"256\.0\.0\.1:1: .*listen"):
-            await AdsServer(mesh(), admit_all()).start("256.0.0.1:1")

@@ -2,12 +2,15 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Any
 
 import grpc
 import grpc.aio
 import pytest
 
 from chaos.memory.admission import AlwaysFresh, admit_all
+from chaos.memory.ads_server import ListeningAdsServer
+from mesh.tasks.concurrency import race
 from tests.support.virtualtime import run
 from tests.support.xds.fixtures import StaticSource
 from tests.support.xds.server.ads_server import TokenAdmission
@@ -15,7 +18,7 @@ from xds.config_source import NodeInfo, StreamRefused
 from xds.limits import HEALTH_ADMISSION_S, HEALTH_REPORT_PAUSE_S, STREAMS_PER_PROXY_MAX
 from xds.proto import msg, serialize
 from xds.server import health
-from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING, AdsServer
+from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING
 from xds.server.health import HealthHandle, HealthStreams, Statuses
 
 TOKEN = (("authorization", "secret"),)
@@ -32,19 +35,46 @@ async def requests(*messages: bytes) -> AsyncIterator[bytes]:
     await asyncio.Event().wait()
 
 
-async def sent_nowhere(data: bytes) -> None:
-    """For streams to which nothing is sent."""
+class ScriptedCall:
+    """The part of a Call that HDS uses, with prepared requests, so that it runs in virtual time."""
+
+    def __init__(self, incoming: AsyncIterator[bytes]) -> None:
+        self.headers: dict[str, str] = {}
+        self.address = ""
+        self.sent: list[bytes] = []
+        self.is_closed = False
+        self.code = "OK"
+        self._incoming = incoming
+        self._ended = asyncio.Event()
+
+    async def read(self) -> bytes | None:
+        data = await race(anext(self._incoming, None), self._ended.wait())
+        return data if isinstance(data, bytes) else None
+
+    async def write(self, data: bytes) -> None:
+        self.sent.append(data)
+
+    def end(self, code: str, detail: str) -> None:
+        self.is_closed, self.code = True, code
+        self._ended.set()
 
 
-async def ended(streams: HealthStreams, *messages: bytes, address: str = "") -> str:
-    """The status with which a stream ends."""
-    with pytest.raises(StreamRefused) as caught:
-        await streams.serve(requests(*messages), {}, address, sent_nowhere)
-    return caught.value.code
+async def served(streams: HealthStreams, call: Any) -> str:
+    """The status with which a call ends."""
+    try:
+        await streams.serve(call, lambda node_id: None)
+    except StreamRefused as refused:
+        return refused.code
+    return str(call.code)
+
+
+async def ended(streams: HealthStreams, *messages: bytes) -> str:
+    """The status with which a stream ends after these requests."""
+    return await served(streams, ScriptedCall(requests(*messages)))
 
 
 async def test_an_idle_hds_stream_stays_open_until_shutdown() -> None:
-    server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
+    server = ListeningAdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
         call = channel.stream_stream(f"/{HEALTH_SERVICE}/{HEALTH_METHOD}")(metadata=TOKEN)
@@ -58,7 +88,7 @@ async def test_an_idle_hds_stream_stays_open_until_shutdown() -> None:
 
 
 async def test_an_hds_stream_without_a_token_is_unauthenticated() -> None:
-    server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
+    server = ListeningAdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     try:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
@@ -76,7 +106,7 @@ def test_an_hds_stream_with_no_or_a_malformed_first_request_is_closed() -> None:
         assert asyncio.get_running_loop().time() == pytest.approx(10.0)
         assert await ended(streams, b"") == "INVALID_ARGUMENT"
         assert await ended(streams, b"\xff") == "INVALID_ARGUMENT"
-        assert len(streams) == 0
+        assert len(streams._quota) == 0
 
     run(work())
 
@@ -105,11 +135,12 @@ def test_per_proxy_stream_limit_closes_the_oldest_streams() -> None:
     async def work() -> None:
         streams = HealthStreams(admit_all(), 10.0)
         opened = [asyncio.create_task(ended(streams, asking())) for _ in range(STREAMS_PER_PROXY_MAX + 2)]
-        other = asyncio.create_task(ended(streams, asking("default.dp-2")))
+        call = ScriptedCall(requests(asking("default.dp-2")))
+        other = asyncio.create_task(served(streams, call))
         await asyncio.sleep(1)
         assert [each.done() for each in opened] == [True, True] + [False] * STREAMS_PER_PROXY_MAX
         assert await opened[0] == "RESOURCE_EXHAUSTED" and not other.done()
-        streams.end("UNAVAILABLE", STOPPING)
+        call.end("UNAVAILABLE", STOPPING)
         assert await other == "UNAVAILABLE"
 
     run(work())
@@ -147,11 +178,8 @@ def reporting(status: str) -> bytes:
 
 def test_an_hds_stream_sends_health_check_specifiers_and_records_the_results() -> None:
     async def work() -> None:
-        checks, sent = Checks(), []
+        checks = Checks()
         streams = HealthStreams(admit_all(), 10.0, checks)
-
-        async def send(data: bytes) -> None:
-            sent.append(data)
 
         incoming: asyncio.Queue[bytes] = asyncio.Queue()
 
@@ -160,13 +188,14 @@ def test_an_hds_stream_sends_health_check_specifiers_and_records_the_results() -
                 yield data
 
         incoming.put_nowait(asking())
-        serving = asyncio.create_task(streams.serve(requests(), {}, "", send))
+        call = ScriptedCall(requests())
+        serving = asyncio.create_task(served(streams, call))
         await asyncio.sleep(1)
-        assert (sent, checks.is_open) == ([], True), "its Dataplane may come later"
+        assert (call.sent, checks.is_open) == ([], True), "its Dataplane may come later"
         for checks.wanted in (b"first", b"first", b"second"):
             checks.on_change()
             await asyncio.sleep(1)
-        assert sent == [b"first", b"second"]
+        assert call.sent == [b"first", b"second"]
         for status in ("HEALTHY", "TIMEOUT"):
             incoming.put_nowait(reporting(status))
         await asyncio.sleep(1)
@@ -183,7 +212,7 @@ def test_reports_are_read_at_a_limited_rate() -> None:
         checks = Checks()
         streams = HealthStreams(admit_all(), 10.0, checks)
         many = [asking(), *[reporting("HEALTHY")] * 1000]
-        serving = asyncio.create_task(streams.serve(requests(*many), {}, "", sent_nowhere))
+        serving = asyncio.create_task(ended(streams, *many))
         await asyncio.sleep(10)
         assert len(checks.reports) <= 10 / HEALTH_REPORT_PAUSE_S + 1
         serving.cancel()
@@ -195,18 +224,22 @@ def test_a_repeated_report_needs_no_task_and_is_not_decoded(monkeypatch: pytest.
     decoded: list[bytes] = []
     decode = health._statuses_in
     monkeypatch.setattr(health, "_statuses_in", lambda data: decoded.append(data) or decode(data))
-    readers = set()
+    checks, readers = Checks(), set()
+
+    class WatchedCall(ScriptedCall):
+        async def read(self) -> bytes | None:
+            if checks.is_open:
+                readers.add(asyncio.current_task())
+            return await super().read()
 
     async def periodic() -> AsyncIterator[bytes]:
         yield asking()
         for status in (*["HEALTHY"] * 10, "TIMEOUT"):
-            readers.add(asyncio.current_task())
             await asyncio.sleep(5)
             yield reporting(status)
 
     async def work() -> None:
-        checks = Checks()
-        await HealthStreams(admit_all(), 10.0, checks).serve(periodic(), {}, "", sent_nowhere)
+        await served(HealthStreams(admit_all(), 10.0, checks), WatchedCall(periodic()))
         assert checks.reports == [*[{"a": "HEALTHY"}] * 10, {"a": "TIMEOUT"}]
         assert (len(decoded), len(readers)) == (2, 1)
 
@@ -220,11 +253,11 @@ def test_a_report_that_arrives_as_its_stream_is_ended_does_not_count() -> None:
 
         async def late() -> AsyncIterator[bytes]:
             yield asking()
-            streams.end("UNAUTHENTICATED", "the token is revoked")
+            call.end("UNAUTHENTICATED", "the token is revoked")
             yield reporting("HEALTHY")
 
-        with pytest.raises(StreamRefused, match="revoked"):
-            await streams.serve(late(), {}, "", sent_nowhere)
+        call = ScriptedCall(late())
+        assert await served(streams, call) == "UNAUTHENTICATED"
         assert checks.reports == []
 
     run(work())

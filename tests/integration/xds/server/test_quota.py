@@ -7,13 +7,13 @@ import pytest
 
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from tests.support.xds.server.ads_server import complete, mesh, serving
 from xds.limits import STREAMS_PER_PROXY_MAX
-from xds.server.ads_server import AdsServer
 
 
 async def test_a_proxy_over_its_stream_quota_has_its_oldest_stream_closed() -> None:
-    async with serving(AdsServer(mesh(), admit_all())) as connect:
+    async with serving(ListeningAdsServer(mesh(), admit_all())) as connect:
         connections = []
         for _ in range(STREAMS_PER_PROXY_MAX + 1):
             connections.append(connect(FakeEnvoy("default.dp-1")))

@@ -41,7 +41,8 @@ class Zone:
         self.store = MemoryStore()
         self.live = LiveView(self.store)
         self._port = api.worker.ports["multizone.global.kds.grpcPort"]
-        self._identity = ZoneIdentity(name=name, instance=instance, version="2.14.3", token=token)
+        self._instance = instance
+        self._identity = ZoneIdentity(name=name, version="2.14.3", token=token)
         self.asked: list[tuple[ResourceKey, str, Mapping[str, str]]] = []
 
     async def put(self, *documents: dict[str, Any]) -> None:
@@ -64,7 +65,7 @@ class Zone:
 
     def _link(self) -> KumaExchange:
         to = Destination(store=self.store, live=self.live, actor="global", cause="sent by Global", via="")
-        node = make_node(self.name, instance=self._identity.instance, version="2.14.3", config="{}")
+        node = make_node(self.name, instance=self._instance, version="2.14.3", config="{}")
 
         async def identified(cluster: str) -> None:
             return
@@ -78,7 +79,6 @@ class Zone:
             copies=CopyWriter(self.name, FromGlobal(), to),
             introduced=lambda first: None,
             identified=identified,
-            on_progress=lambda: None,
         )
 
 

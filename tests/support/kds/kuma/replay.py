@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Any
 
+from chaos.kds.simulated_link import at_once
 from kds.apply.lists import ReceivedCopies
 from kds.kuma.encoding import Encoder, decode
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
@@ -231,7 +232,7 @@ class Subscriber:
                 self.receive(DeltaResponse(type_url=kind, nonce=f"{kind}-1"))
 
     def receive(self, wire: Any) -> None:
-        for effect in self.session.receive(serialize(wire)):
+        for effect in at_once(self.session.receive(serialize(wire))):
             answers = self.written(effect) if isinstance(effect, Received) else [effect]
             self.answer(wire, answers)
 

@@ -10,7 +10,10 @@ from raftmesh_base.json_types import Json
 from tests.support.xds.envoy.collected import keep
 from xds import proto
 from xds.config_source import NodeInfo
-from xds.types import ROUTE, Snapshot
+from xds.engine import Engine
+from xds.envoy.plans.sidecar import sidecar_plan
+from xds.model.inputs.client import Client
+from xds.types import ROUTE, Encoded, Snapshot
 
 
 def node(
@@ -20,6 +23,18 @@ def node(
     return NodeInfo(
         f"{mesh}.{name}", metadata=kind.announcing(*features).metadata | {"accessLogDir": "/"} | metadata
     )
+
+
+def derive_snapshot(engine: Engine, mesh: str, name: str, client: Client) -> Snapshot | None:
+    """The resources in a proxy's plan, without its certificates; None if its Dataplane or Mesh does not exist."""
+    plan = engine.get(sidecar_plan, mesh, name, client)
+    if plan is None:
+        return None
+    result: dict[str, dict[str, Encoded]] = {}
+    for item in (*plan.items, *(item for group in plan.groups for item in engine.result(group))):
+        if (encoded := engine.result(item.query)) is not None:
+            result.setdefault(item.type_url, {}).setdefault(item.name, encoded)
+    return result
 
 
 def rendered(snapshot: Snapshot | None) -> Json:

@@ -14,7 +14,7 @@ from chaos.memory.admission import AdmitAll
 from cp.pki.certificates.x509 import new_ca
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from cp.proxies.server.bootstrap_request import BootstrapRequest
-from cp.runtime.settings.proxies import BootstrapParams
+from cp.runtime.settings.loader import load_tree
 from dp import control_plane
 from dp.envoy.bootstrap import with_naming_flag
 from dp.options import Options
@@ -52,17 +52,10 @@ async def bootstrap_of(proxy: str, host: Host, view: View) -> Json:
     request |= {"name": "web", "dataplaneResource": None, "dataplaneToken": "token", "workdir": WORK_DIR}
     if proxy in _ENVOYS:
         request["version"]["envoy"] = {"version": _ENVOYS[proxy]}
-    defaults = BootstrapParams()
-    settings = Settings(
-        cert_pem=_certificate(),
-        listen_port=5678,
-        traffic=True,
-        stats_interval_s=lambda: 10.0,
-        lean_stats=defaults.lean_stats,
-        filter_discovery=defaults.filter_discovery,
-    )
+    config = load_tree({"dpServer.authn.rereadTokenFiles": False})
+    settings = Settings(config, _certificate(), listen_port=5678, stats_interval_s=lambda: 10.0)
     asked = msgspec.convert(request | {"caCert": _certificate().decode()}, BootstrapRequest)
-    return (await Bootstrap(settings, view.get, AdmitAll(), lambda: view).respond(asked)).config
+    return (await Bootstrap(settings, lambda: view, AdmitAll()).respond(asked)).config
 
 
 @cache

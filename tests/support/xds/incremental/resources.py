@@ -10,6 +10,7 @@ from typing import Any
 from chaos.builders import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from chaos.proxy_nodes import KUMA_DP_2, KUMA_DP_3
 from mesh.kinds.proxies.pods import HEADLESS, INSTANCE_TAG, MANAGER, POD_UID
+from mesh.kinds.services.meshservice import GENERATOR
 from mesh.kinds.services.slots import SlotSplit, assign_slots, with_slots
 from mesh.proxies.capabilities import EMBEDDED_DNS, INSTALLED_HOST, OPA_AGENT, OTEL, UNIFIED_NAMES
 from mesh.proxies.container_networks import CATCH_ALL_PORT, NETWORK_TAG
@@ -18,6 +19,7 @@ from mesh.records.kubernetes import ServiceDetails, UnmeshedGroup, UnmeshedPort
 from mesh.records.loading import Caller
 from mesh.records.outside_backends import OutsideBackend
 from mesh.records.values import DirectAccess, DirectGrant
+from mesh.resource import MANAGED_BY
 from raftmesh_base.json_types import Json
 from tests.support.identity.documents import root
 from tests.support.xds.envoy.worlds import node
@@ -157,7 +159,7 @@ def service(name: str, port: int, protocol: str, vip: str) -> Variants:
     strict["status"]["tls"] = {"status": "NotReady"}
     anonymous = mesh_service(name, port, protocol, vip=vip, identities=[])
     slots = assign_slots((), (f"{name}-1", f"{name}-2"))
-    named["labels"] = with_slots(named.get("labels", {}), slots, None)
+    named["labels"] = with_slots(named.get("labels", {}) | {MANAGED_BY: GENERATOR}, slots, None)
     return (named, two, strict, anonymous)
 
 

@@ -8,9 +8,9 @@ import grpc
 import grpc.aio
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.memory.ads_server import ListeningAdsServer
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
 from xds.config_source import NodeInfo, StreamRefused
-from xds.server.ads_server import AdsServer
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 type Connect = Callable[..., Connection]
@@ -26,7 +26,7 @@ class TokenAdmission:
 
 
 @asynccontextmanager
-async def serving(server: AdsServer) -> AsyncIterator[Connect]:
+async def serving(server: ListeningAdsServer) -> AsyncIterator[Connect]:
     """A started server, and a way to connect fake Envoys to it; all closed at the end."""
     port = await server.start("127.0.0.1:0")
     async with AsyncExitStack() as stack:

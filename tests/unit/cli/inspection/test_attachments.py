@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from raftmesh.cli.inspection.attachments import affected_text, attached_text
+from raftmesh.cli.inspection.attachments import affected_text
 
 
 def attachment(kind: str, name: str = "", service: str = "") -> dict[str, Any]:
@@ -42,19 +42,3 @@ def test_a_gateway_is_listed_by_listener_host_and_route() -> None:
         "          service web\n          service db\n\n"
     )
     assert affected_text({"items": [item | {"listeners": []}]}).endswith("  edge\n\n")
-
-
-def test_proxy_inspection_groups_policies_by_dataplane_inbound_and_service() -> None:
-    named = [{"name": "a"}, {"name": "b"}]
-    document = {
-        "items": [
-            attachment("dataplane") | {"matchedPolicies": {"MeshTrace": named}},
-            INBOUND | {"matchedPolicies": {"MeshTimeout": named[:1], "MeshRateLimit": named[1:]}},
-            attachment("service", "db", "db") | {"matchedPolicies": {"MeshRetry": named[:1]}},
-        ]
-    }
-    assert attached_text(document) == (
-        "DATAPLANE:\n  MeshTrace\n    a\n    b\n"
-        "\nINBOUND 10.0.0.1:80:8080(web):\n  MeshTimeout\n    a\n  MeshRateLimit\n    b\n"
-        "\nSERVICE db:\n  MeshRetry\n    a\n"
-    )

@@ -57,6 +57,10 @@ def test_the_limits_follow_from_the_duration_of_the_check() -> None:
             excluded=(),
             optional=(),
             is_serial=False,
+            patterns=(),
+            tests_control_plane=False,
+            base_image="",
+            is_dry_run=False,
         )
         return settings.limits(usual_s=usual_s)
 

@@ -9,6 +9,7 @@ from chaos.stored_resources import value_of
 from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import Messages
 from mesh.documents.codec import to_document
+from mesh.redaction import Hide
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.types import Commit, Event, Key, Op
@@ -37,7 +38,7 @@ def test_cache_evicts_the_oldest_documents_beyond_its_byte_limit() -> None:
 def test_a_page_has_the_total_the_items_and_the_next_link() -> None:
     zones = [resource("a"), resource("b")]
     for following in (None, 'http://x/?offset=1&q="'):
-        body = Documents().page(7, zones, following).body
+        body = Documents().page(7, zones, following, lambda resource: Hide.ALL, {}).body
         assert orjson.loads(body) == {"total": 7, "items": [to_document(z) for z in zones], "next": following}
 
 

@@ -1,5 +1,6 @@
 """What roles grant: by kind, name and mesh, and by content; what is not granted is refused."""
 
+import re
 from typing import Any
 
 import pytest
@@ -208,11 +209,10 @@ def test_a_role_allows_a_gateway_only_if_all_its_selectors_match_the_wildcard() 
 
 @pytest.mark.slow
 @settings(max_examples=300, derandomize=True, deadline=None)
-@given(pattern=st.text("ab*", max_size=8), text=st.text("ab", max_size=8))
-def test_role_wildcards_match_like_fnmatch(pattern: str, text: str) -> None:
-    from fnmatch import fnmatchcase
-
-    assert roles._matches(pattern, text) == fnmatchcase(text, pattern)
+@given(pattern=st.text("a?[]*", max_size=8), text=st.text("a?[]", max_size=8))
+def test_only_the_star_is_a_wildcard_in_roles(pattern: str, text: str) -> None:
+    expression = ".*".join(map(re.escape, pattern.split("*")))
+    assert roles._matches(pattern, text) == bool(re.fullmatch(expression, text))
 
 
 # --- tokens, secrets, looks ---------------------------------------------------------------

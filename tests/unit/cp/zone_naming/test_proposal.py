@@ -31,8 +31,8 @@ from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
 from mesh.view import View
 from observe.diagnosis.calls.changes import changes_in
 from raftmesh_base.json_types import Json
+from tests.support.xds.envoy.worlds import derive_snapshot
 from xds.engine import Engine
-from xds.envoy.explain.config_dump import derive_snapshot
 from xds.model.inputs.client import Client
 from xds.model.inputs.facts import destination
 from xds.types import LISTENER

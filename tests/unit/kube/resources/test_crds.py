@@ -4,8 +4,8 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from kube.resources.crds import definitions
 from mesh.registry import POLICY_KINDS
+from scripts.reference.crds import definitions
 
 SPECS = {each["spec"]["names"]["kind"]: each["spec"] for each in definitions()}
 

@@ -15,7 +15,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.joining import kept_on_leaving
 from kube.api.cache import Failure, Objects
-from kube.api.cluster import Cluster
+from kube.api.cluster import Cluster, OnStop
 from kube.api.objects import NAMESPACE, ApiKind, Event, Ref, Watch
 from kube.source.controller import CONTROLLER, FORBIDDEN_WAIT_S, Translators
 from kube.source.translation import Inputs, Lifecycle, Patch, Translation, Translator
@@ -108,10 +108,11 @@ class Played(Cluster):
         self.position: Json | None = None
         self.patches: list[tuple[str, str]] = []
 
-    def watch(self, watch: Watch[Any]) -> Any:
+    def watch(self, watch: Watch[Any], on_stop: OnStop) -> Any:
         self.caches[watch] = Objects(watch, ("a", "b") if watch.kind.namespaced else ("",))
         self.caches[watch].subscribe_to_state(self._notify)
-        return self.caches[watch], lambda: self.caches.pop(watch)
+        on_stop(lambda: self.caches.pop(watch))
+        return self.caches[watch]
 
     def watched(self) -> Any:
         return iter(self.caches.values())

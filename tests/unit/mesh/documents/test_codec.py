@@ -1,7 +1,6 @@
 """Documents go in and come out again, in all their forms, and never with a surprise."""
 
 import json
-from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -16,7 +15,6 @@ from mesh.documents.codec import (
     decode_value,
     encode_value,
     to_document,
-    to_json,
     to_kubernetes,
 )
 from mesh.errors import BadRequest, FieldError, Invalid, Undecodable
@@ -71,16 +69,6 @@ def test_stored_values_round_trip(document: dict[str, Any], version: int, time_m
     )
     assert (stored.version, stored.created_ms, stored.key) == (version, time_ms, resource.key)
     assert encode_value(stored) == value
-
-
-@pytest.mark.slow
-@QUICK
-@given(strategies.documents, st.integers(0, 2**44))
-def test_json_serialization_of_a_resource_equals_its_document_form(
-    document: dict[str, Any], time_ms: int
-) -> None:
-    resource = replace(decode(document), version=1, created_ms=time_ms, modified_ms=time_ms)
-    assert json.loads(to_json(resource)) == to_document(resource)
 
 
 def test_spec_fields_of_flat_kinds_do_not_collide_with_metadata_fields() -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from chaos.builders import dataplane, mesh, mesh_service, policy
 from mesh.admission.defaults import default_documents
+from mesh.analysis.runner import ViewAnalysis
 from mesh.analysis.status.pending_precedence import pending_policies
 from mesh.analysis.status.statuses import Statuses
 from mesh.features import NEWEST, version_record
@@ -69,7 +70,7 @@ def test_a_policy_is_listed_until_the_upgrade_is_finished_and_then_counts(own, o
     assert [pending_policies(view) for view in (before, after)] == [[f"MeshTimeout default/{own.name}"], []]
     statuses = [Statuses(context_of(view, "")).status(own) for view in (before, after)]
     assert [status.state for status in statuses] == ["Overridden", "Active"]
-    assert any("finish-upgrade" in finding.remedy for finding in statuses[0].findings)
+    assert any("finish-upgrade` has run there" in finding.remedy for finding in statuses[0].findings)
 
 
 @pytest.mark.parametrize("own", [timeout("aaa", entry(MESH, "1s")), timeout("zzz", entry(BACKEND, "1s"))])
@@ -105,3 +106,10 @@ def test_the_names_are_those_of_the_policies_of_a_new_mesh():
     documents = (*default_documents("m", is_3_0=False), *default_documents("m", is_3_0=True))
     names = {(kind, name) for kind in initial_kinds() for name in initial_names(kind, "m")}
     assert names == {(document["type"], document["name"]) for document in documents}
+
+
+def test_a_kept_analysis_notices_that_the_upgrade_is_finished():
+    own, analysis = timeout("zzz", entry(MESH, "1s")), ViewAnalysis()
+    views = (world(own, version=version) for version in (6, NEWEST))
+    found = [[problem.code for problem in analysis.run(context_of(view, ""))] for view in views]
+    assert ["policy-overridden" in codes for codes in found] == [True, False]

@@ -1,11 +1,12 @@
-"""The target of the permission that `raftmesh mesh allow --to` writes."""
+"""The callers and the target of the permission that `raftmesh mesh allow` writes."""
 
 import pytest
 
-from chaos.builders import dataplane, mesh, policy
+from chaos.builders import dataplane, mesh, mesh_trust, policy
 from chaos.stored_resources import view_of
 from mesh.policy.matching.targetref import matched
-from mesh.proxies.callers import indistinguishable_servers, server_target
+from mesh.proxies.callers import caller_ids, indistinguishable_servers, server_target
+from mesh.proxies.identity import PATH_BY_ACCOUNT, PATH_BY_SERVICE
 from raftmesh_base.json_types import Json
 
 
@@ -54,3 +55,17 @@ def test_only_a_label_selector_also_opens_the_other_services_of_a_host(
     spec = {"selector": selector, "ports": [{"port": 5432}]}
     service = {"type": "MeshService", "mesh": "default", "name": "db", "spec": spec}
     assert indistinguishable_servers(view_of([mesh(), host, service]), "default", "db") == others
+
+
+def test_global_names_a_future_caller_by_the_identity_of_its_own_zone() -> None:
+    documents = [mesh()]
+    for zone, path in (("pods", PATH_BY_ACCOUNT), ("hosts", PATH_BY_SERVICE)):
+        provider = {"type": "Bundled", "bundled": {"autogenerate": {"enabled": True}}}
+        identity = policy("MeshIdentity", f"main-{zone}", spiffeID={"path": path}, provider=provider)
+        trust = mesh_trust(zone, f"default.{zone}.mesh.local", "certificate")
+        documents.append(identity | {"labels": {"kuma.io/origin": "zone", "kuma.io/zone": zone}})
+        documents.append(trust | {"labels": {"kuma.io/origin": "global", "kuma.io/zone": zone}})
+
+    ids = caller_ids(view_of(documents), "default", "serviceaccount/report.shop", "pods")
+
+    assert ids == ["spiffe://default.pods.mesh.local/ns/shop/sa/report"]

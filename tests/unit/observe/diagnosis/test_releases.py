@@ -83,9 +83,9 @@ def findings_about_peer(environ: dict[str, str], protocol: str, peer: str) -> li
 def test_proxies_that_are_newer_than_any_replica_are_named_in_one_finding() -> None:
     ingress = runner_insight("ingress", "0.10.0") | {"type": "ZoneIngressInsight", "mesh": ""}
     view = view_of([MESH, runner_insight("db", "0.9.0"), runner_insight("web", "0.10.0"), ingress])
-    (finding,) = check_proxy_releases(replica_of({}, view, ["0.10.0", "0.9.0", ""]))
+    (finding,) = check_proxy_releases(replica_of({}, view, ["0.10.0", "0.9.0", "", "0.9.1"]))
     assert finding.message.startswith(
-        "cp-2 runs raftmesh 0.9.0, which is older than the runner of web, ingress;"
+        "the runner of ingress, web is newer than raftmesh on cp-2 (0.9.0), cp-4 (0.9.1);"
     )
     assert "upgrade all replicas" in finding.message
 

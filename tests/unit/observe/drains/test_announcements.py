@@ -47,7 +47,7 @@ def impact_of(zone: Zone, change: Json | ResourceKey) -> Impact:
 
 def announced(zone: Zone, change: Json | ResourceKey, visible_mesh: str = "default") -> list[str]:
     resources = impact_of(zone, change).resources
-    drains = announce_drains(zone.reachability(), *resources, zone.summary(), [visible_mesh], "default")
+    drains = announce_drains(zone.reachability(), *resources, zone.summary(), [visible_mesh])
     return [f"{drain.reason}: {drain.message.partition(' would be closed')[0]}" for drain in drains]
 
 
@@ -157,7 +157,7 @@ def _linked_db() -> Zone:
 )
 def test_a_drain_names_the_links_between_instances_of_a_service(change: Json, closes: bool) -> None:
     zone = _linked_db()
-    links = closed_links(zone.reachability(), *impact_of(zone, change).resources, zone.summary(), "default")
+    links = closed_links(zone.reachability(), *impact_of(zone, change).resources, zone.summary())
     assert [(source.name, str(target)) for source, target in links] == [("db", "db:80")] * closes
 
 
@@ -171,7 +171,7 @@ def test_connections_to_an_http_port_are_links_only_while_a_request_is_open(open
     inbound = local_cluster_name(80), "", 5 + open_requests, 5, 0, open_requests
     zone.report(db=[(DB, "", 0, 0, 0, 2), inbound])
     change = policy("MeshTLS", "tls", rules=[{"default": {"tlsVersion": {"min": "TLS13"}}}])
-    links = closed_links(zone.reachability(), *impact_of(zone, change).resources, zone.summary(), "default")
+    links = closed_links(zone.reachability(), *impact_of(zone, change).resources, zone.summary())
     assert len(links) == open_requests
 
 

@@ -16,8 +16,9 @@ from observe.traffic.comparison import (
     compare_latencies,
     compare_proportions,
     compare_rates,
+    compare_samples,
     compare_statuses,
-    compare_with_peers,
+    pool,
 )
 from observe.traffic.edges import LATENCY_BOUNDS_MS
 
@@ -78,7 +79,7 @@ def test_the_p_value_stays_between_0_and_1_for_extreme_counts() -> None:
 def test_current_traffic_is_classified_against_its_baseline(
     now: Sample, before: Sample, result: Result
 ) -> None:
-    assert compare_with_peers(now, [before]).result is result
+    assert compare_samples(now, before).result is result
 
 
 def test_a_statistically_significant_but_tiny_error_increase_is_judged_no_worse() -> None:
@@ -86,9 +87,9 @@ def test_a_statistically_significant_but_tiny_error_increase_is_judged_no_worse(
 
 
 def test_an_instance_is_judged_worse_only_if_it_fails_more_than_existing_peers() -> None:
-    assert compare_with_peers(sample(40, 20), [sample(400), sample(400)]).failures.is_worse
-    assert compare_with_peers(sample(40), [sample(400), sample(400)]).result is Result.NO_WORSE
-    assert compare_with_peers(sample(40, 40), []).result is Result.INCONCLUSIVE
+    assert compare_samples(sample(40, 20), pool([sample(400), sample(400)])).is_worse
+    assert compare_samples(sample(40), pool([sample(400), sample(400)])).result is Result.NO_WORSE
+    assert compare_samples(sample(40, 40), pool([])).result is Result.INCONCLUSIVE
 
 
 def test_a_4xx_in_place_of_a_redirect_is_worse_but_not_the_reverse() -> None:

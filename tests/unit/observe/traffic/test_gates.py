@@ -26,8 +26,6 @@ def test_a_refusal_counts_only_at_a_proxy_with_a_rate_limit(policies, reasons):
     view = view_of([MESH, *member(1), *policies], "east")
     names = NamesCache(lambda: view, "east")
     proxy = view.get("Dataplane", "default", "pg-1")
-    reader = Reader(
-        proxy, Source("default", "pg"), "east", names.target, names.host_name, names.limits_connections
-    )
+    reader = Reader(proxy, Source("default", "pg"), "east", names.target, names)
     keys = reader.keys(f"{STAT_SCOPE}.cx.k.{INBOUND};80;-;-;-;0;-;URX;0;-".encode())
     assert {key.outcome.failure.reason for key in keys} == reasons

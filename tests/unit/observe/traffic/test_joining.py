@@ -98,7 +98,7 @@ def test_client_errors_get_their_reason_from_server_stats_in_another_zone() -> N
     east.count(web=sent(API, 15, status=503))
     west.count(api=received(port(west, "api"), 15, peer=WEB, status=503, flags="UF", details=REFUSED))
     summaries = [east.summary(), west.summary()]
-    join_ends(summaries)
+    join_ends([summary.edges for summary in summaries])
     assert [reasons(values) for _, values in summaries[0].calls()] == [{"application-refused": 15}]
 
 

@@ -2,6 +2,8 @@
 
 import gc
 
+import pytest
+
 from observe.traffic.counting.counts import Sample
 from observe.traffic.counting.outcomes import FAILURES, Outcome
 from observe.traffic.counting.series import Key
@@ -29,8 +31,11 @@ def call(table: Table, now: float, *names: str) -> None:
     table.add(source, Sample(now - 30, now, series, [60] * len(series)), ())
 
 
-def test_a_full_traffic_table_counts_dropped_edges_and_later_reuses_the_oldest_rows() -> None:
-    table, query = Table(edges_max=2), Query(window_s=3600)
+def test_a_full_traffic_table_counts_dropped_edges_and_later_reuses_the_oldest_rows(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("observe.traffic.limits.EDGES_MAX", 2)
+    table, query = Table(), Query(window_s=3600)
     call(table, START, "a", "b", "c")
     table.expire_calls(START)
     assert (len(table), table.dropped) == (2, 1)

@@ -33,8 +33,6 @@ class Owner:
             may_campaign=lambda: True,
             commit_limit=lambda: self.limit,
             apply=lambda index, term, payload: self.applied.append((index, term, payload)),
-            membership_changed=lambda: None,
-            disk_full=lambda reason: None,
         )
 
 

@@ -3,6 +3,7 @@
 import inspect
 import socket
 from collections import Counter
+from dataclasses import dataclass
 
 import pysyncobj.syncobj as syncobj
 import pytest
@@ -13,19 +14,66 @@ from chaos.memory.disk import MemoryDisk
 from chaos.sim.world.cluster import Cluster
 from chaos.sim.world.network import LinkConditions, Message
 from raftstore.consensus.core_clock import Running
-from raftstore.consensus.engine import (
-    ATTRIBUTES,
-    BATCHES_PER_CHUNK,
-    MODULE_NAMES,
-    OVERRIDDEN,
-    SUPPORTED_VERSION,
-    PrivateName,
-)
+from raftstore.consensus.engine import BATCHES_PER_CHUNK, SUPPORTED_VERSION
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.limits import KIB
 from raftstore.log.wal import Wal
 
 SOURCE = inspect.getsource(syncobj).splitlines()
+
+
+@dataclass(frozen=True, slots=True)
+class PrivateName:
+    """A name of pysyncobj that we use although it is not public."""
+
+    name: str  # as written in pysyncobj/syncobj.py
+    line: int  # the line of 0.3.17 that makes it necessary
+    why: str
+
+
+# Names of the module.
+MODULE_NAMES = (
+    PrivateName("pickle", 27, "commands are unpickled, which can execute code: replaced by a msgpack codec"),
+    PrivateName("createJournal", 41, "the only way to pass our own journal"),
+    PrivateName("monotonicTime", 46, "the clock: replaced by that of the running core"),
+)
+# Methods that we override.
+OVERRIDDEN = (
+    PrivateName("__connectedToAnyone", 635, "called just before an election: the place for pre-vote"),
+    PrivateName("__generateRaftTimeout", 636, "uses the global random generator: must be seeded per node"),
+    PrivateName("__setCurrentTerm", 921, "a new term ends the flow control of the former one"),
+    PrivateName(
+        "__applyLogEntries",
+        688,
+        "applies twice when a callback raises (714-729); a commit must obey durability",
+    ),
+    PrivateName("_checkCommandsToApply", 699, "last step of a tick: send new entries at once, as one batch"),
+    PrivateName("__doChangeCluster", 1013, "a change must name the whole membership, not a difference"),
+    PrivateName("__getCurrentLogIndex", 1132, "reads the last entry to get its index"),
+    PrivateName("__getPrevLogIndexTerm", 1138, "reads an entry to get its term"),
+    PrivateName("__getEntries", 1272, "copies the whole tail for each batch"),
+    PrivateName(
+        "__sendAppendEntries", 1251, "to know what was sent; busy-loops for peers that need a snapshot"
+    ),
+    PrivateName("__tryLogCompaction", 1421, "replaced by our own compaction"),
+)
+# Attributes of an instance that we read or write.
+ATTRIBUTES = (
+    PrivateName("_poller", 205, "opens sockets of its own: not wanted"),
+    PrivateName("__serializer", 198, "snapshots are transferred separately, never as pickles in messages"),
+    PrivateName("__connectedNodes", 154, "to skip, for one send, peers that need a snapshot or are busy"),
+    PrivateName("__raftState", 157, "the role; the public API only tells whether it leads"),
+    PrivateName("__raftElectionDeadline", 162, "to set one timer, and to start an election in tests"),
+    PrivateName("__raftCommitIndex", 176, "a leader's commit waits for its own disk"),
+    PrivateName("__raftLastApplied", 177, "a snapshot starts above 1; each entry is applied once"),
+    PrivateName("__raftNextIndex", 178, "an acknowledgement of old entries must not rewind the pipeline"),
+    PrivateName(
+        "__raftMatchIndex", 180, "transfer and status; a follower that lost its disk matches nothing"
+    ),
+    PrivateName(
+        "__lastResponseTime", 179, "the quorum check counts arrivals, including those of old replies"
+    ),
+)
 
 
 def moved(private: PrivateName) -> str:

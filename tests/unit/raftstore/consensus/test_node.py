@@ -8,6 +8,7 @@ from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.consensus.entry_types import NO_OP
 from raftstore.consensus.node import Fate, ProposeResult
 from raftstore.limits import BATCH_BYTES_MAX
+from raftstore.log.wal import Wal
 from tests.support.raftstore.lone_node import LoneNode
 
 
@@ -152,10 +153,9 @@ def test_restart_resumes_term_log_and_applied_state() -> None:
 
 
 def test_a_membership_change_applies_on_append_and_completes_on_commit() -> None:
-    lone, results, told = leader(), list[ProposeResult](), list[list[str]]()
-    lone.node.on_membership = lambda voters: told.append(list(voters))
+    lone, results = leader(), list[ProposeResult]()
     lone.node.add_member("D", results.append)
-    assert lone.node.voters == ("A", "B", "C", "D") and told == [["A", "B", "C", "D"]]
+    assert lone.node.voters == ("A", "B", "C", "D")
     lone.sync()
     lone.node.tick()
     lone.reply("B", 4)
@@ -355,7 +355,7 @@ def test_a_node_with_a_full_disk_starts_no_election() -> None:
 def test_a_vote_reply_is_sent_only_after_the_hard_state_is_durable() -> None:
     lone = LoneNode()
     lone.wait(5)
-    lone.wal.note_hard_state(7, "B")  # as a shell does that writes it in a thread
+    Wal.setCurrentTerm(lone.wal, 7, "B")  # without the write that LoneNode adds
     lone.get("C", {"type": "pre_vote", "term": 8, "last_log_index": 9, "last_log_term": 5})
     assert lone.out() == []
     lone.sync()
@@ -365,7 +365,7 @@ def test_a_vote_reply_is_sent_only_after_the_hard_state_is_durable() -> None:
 def test_messages_awaiting_a_disk_write_are_dropped_if_the_disk_is_full() -> None:
     lone = LoneNode()
     lone.wait(5)
-    lone.wal.note_hard_state(7, "B")
+    Wal.setCurrentTerm(lone.wal, 7, "B")  # without the write that LoneNode adds
     lone.node.pause_writes("the disk is full")
     lone.get("C", {"type": "pre_vote", "term": 8, "last_log_index": 9, "last_log_term": 5})
     assert lone.out() == []

@@ -11,7 +11,8 @@ from chaos.waiting import REACTION_S, eventually
 from raftstore.driver.asyncio_driver import AsyncioDriver
 from raftstore.driver.interface import Lane
 from raftstore.errors import DiskFailed
-from raftstore.log.group_commit import GroupCommit, ReplicaWal
+from raftstore.log.group_commit import GroupCommit
+from raftstore.log.wal import Wal
 
 
 class GatedDisk(MemoryDisk):
@@ -33,8 +34,7 @@ class GatedDisk(MemoryDisk):
 class Written:
     def __init__(self, disk: GatedDisk) -> None:
         self.disk = disk
-        wal = ReplicaWal.open(disk, cluster_id="c", node_id="n1")
-        assert isinstance(wal, ReplicaWal)
+        wal = Wal.open(disk, cluster_id="c", node_id="n1")
         self.wal = wal
         self.durable: list[int] = []
         self.failures: list[BaseException] = []
@@ -87,7 +87,7 @@ async def test_writes_to_a_full_disk_stay_pending_and_become_durable_once_space_
     await eventually(lambda: written.wal.durable_index == 3, within_s=REACTION_S)
     assert written.commit.full == "" and written.failures == []
     await written.close()
-    assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 3
+    assert Wal.open(written.disk, cluster_id="c", node_id="n1").last_index == 3
 
 
 @pytest.mark.slow
@@ -151,7 +151,7 @@ async def test_close_flushes_pending_writes() -> None:
     await asyncio.sleep(0)
     written.disk.gate.set()
     await closing
-    assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 2
+    assert Wal.open(written.disk, cluster_id="c", node_id="n1").last_index == 2
 
 
 async def test_reported_fsync_latency_is_the_median_of_recent_fsyncs(

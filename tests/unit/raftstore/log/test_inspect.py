@@ -12,6 +12,7 @@ from raftstore.log import RealDisk, Report, Wal, dump, verify
 def log(tmp_path: Path) -> Path:
     wal = Wal.open(RealDisk(tmp_path), cluster_id="c1", node_id="n1")
     wal.setCurrentTerm(2, "n3")
+    wal.flush()
     for index in (1, 2, 3):
         wal.add(b"cmd%d" % index, index, 2)
     wal.deleteEntriesFrom(2)

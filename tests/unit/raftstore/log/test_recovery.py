@@ -122,6 +122,7 @@ def test_a_log_truncated_at_any_byte_recovers_a_prefix_of_its_operations(seed: i
             wal.deleteEntriesFrom(rng.randrange(len(wal)))
         else:
             wal.setCurrentTerm(step, rng.choice(["n1", None]))
+            wal.flush()
         wal.flush()
         states.append((wal[:], wal.getCurrentTerm(), wal.getVotedForNodeId()))
         lengths.append(len(disk.read(FIRST)))

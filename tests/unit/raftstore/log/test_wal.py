@@ -62,7 +62,8 @@ def test_flush_writes_batches_in_order_even_when_an_earlier_one_was_taken() -> N
     wal.add(b"a", 1, 1)
     first = wal.take()
     assert first is not None
-    wal.setCurrentTerm(2, "n1")  # flushes: must not overtake the batch a thread holds
+    wal.setCurrentTerm(2, "n1")
+    wal.flush()  # must not overtake the batch a thread holds
     assert wal.durable_index == 1
     wal.write(first)  # the thread comes late: nothing left to do
     again = open_wal(disk)
@@ -73,6 +74,7 @@ def test_entries_truncations_term_vote_and_commit_index_survive_reopening() -> N
     disk = MemoryDisk()
     wal = filled(disk, 5)
     wal.setCurrentTerm(4, None)
+    wal.flush()
     wal.deleteEntriesFrom(3)
     wal.add(b"other", 4, 4)
     wal.setRaftCommitIndex(3)
@@ -109,9 +111,11 @@ def test_appending_a_non_consecutive_index_raises() -> None:
         wal.add(b"x", 4, 1)
 
 
-def test_term_and_vote_are_durable_as_soon_as_their_setter_returns() -> None:
+def test_term_and_vote_are_durable_after_the_next_write() -> None:
     disk = MemoryDisk()
-    open_wal(disk).setCurrentTerm(7, "n3")
+    wal = open_wal(disk)
+    wal.setCurrentTerm(7, "n3")
+    wal.flush()
     disk.power_cut()
     again = open_wal(disk)
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (7, "n3")
@@ -121,6 +125,7 @@ def test_segments_rotate_and_are_dropped_below_the_snapshot() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 40, segment_bytes=500, size=50)
     wal.setCurrentTerm(3, "n2")
+    wal.flush()
     many = len(wal.segments)
     assert many > 3
     wal.drop_to(30)
@@ -137,6 +142,7 @@ def test_hard_state_and_commit_survive_the_removal_of_the_segment_that_held_them
     disk = MemoryDisk()
     wal = open_wal(disk, 300)
     wal.setCurrentTerm(5, "n9")
+    wal.flush()
     wal.setRaftCommitIndex(1)
     for index in range(1, 30):
         wal.add(b"y" * 60, index, 5)
@@ -153,6 +159,7 @@ def test_a_segment_is_kept_until_the_next_one_which_restates_the_vote_is_durable
     disk = MemoryDisk()
     wal = open_wal(disk, 300)
     wal.setCurrentTerm(5, "n9")
+    wal.flush()
     while len(wal.segments) < 2:
         wal.flush()
         wal.add(b"y" * 60, wal.last_index + 1, 5)
@@ -244,13 +251,14 @@ def test_a_vote_on_a_full_disk_is_not_durable_until_space_returns() -> None:
     disk = MemoryDisk()
     wal = filled(disk, 1)
     disk.capacity = disk.used()
-    with pytest.raises(DiskFull):
+    for _ in range(2):  # saying it again does not make it so
         wal.setCurrentTerm(2, "n1")
-    assert not wal.hard_state_durable
-    with pytest.raises(DiskFull):  # saying it again does not make it so
-        wal.setCurrentTerm(2, "n1")
+        with pytest.raises(DiskFull):
+            wal.flush()
+        assert not wal.hard_state_durable
     disk.capacity = None
     wal.setCurrentTerm(2, "n1")
+    wal.flush()
     assert wal.hard_state_durable
 
 
@@ -426,6 +434,7 @@ def do_something(wal: Wal, rng: random.Random, term: int) -> None:
         wal.deleteEntriesFrom(rng.randrange(len(wal)))
     elif action < 0.8:
         wal.setCurrentTerm(term, rng.choice([None, "n2"]))
+        wal.flush()
     elif action < 0.85 and wal.durable_index > wal.first_index:
         wal.drop_to(rng.randint(wal.first_index, wal.durable_index))
     else:

@@ -30,7 +30,8 @@ async def test_entries_appended_while_a_thread_flushes_are_all_durable(tmp_path:
     for index in range(1, 1001):
         wal.add(b"%d" % index, index, 1)
         if index % 100 == 0:
-            wal.setCurrentTerm(index, "n")  # flushes on the loop while the thread may be writing
+            wal.setCurrentTerm(index, "n")
+            wal.flush()  # on the loop while the thread may be writing
             assert wal.durable_index == index
         if index % 250 == 0:
             wal.drop_to(index - 200)

@@ -11,12 +11,13 @@ from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.log import RealDisk, Wal
 from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.replica.offline_recovery import new_cluster, prepare_rebuild, verify
-from raftstore.service.backup import backup, restore
+from raftstore.service.backup import restore
 from raftstore.state.machine import StateMachine
 from raftstore.state.membership_record import ALL_OTHERS, RECORD_KEY, Entry, Wanted, decode, encode
 from raftstore.state.records import State
 from raftstore.state.snapshot import header_of, load_latest, save
 from raftstore.types import Key, Put, Txn
+from tests.support.raftstore.state.snapshot import write_backup
 
 IDS = {"cluster_id": "c1", "node_id": "n1"}
 ADD = Change.of("add", "n4", frozenset({"n1", "n2", "n3"}))
@@ -37,6 +38,7 @@ def data(tmp_path: Path) -> Path:
     with DataDir.open(path, **IDS) as directory:
         wal = Wal.open(RealDisk(directory.wal_path), cluster_id="c1", node_id="n1")
         wal.setCurrentTerm(4, "n2")
+        wal.flush()
         record = roster_of(n1=Entry("h1:1", Wanted.VOTER), n4=Entry("h4:1", Wanted.VOTER))
         payloads = [NO_OP, command("a"), record, ADD.encode(), command("b"), command("tail")]
         for index, payload in enumerate(payloads, 1):
@@ -227,7 +229,7 @@ def test_a_restored_replica_knows_the_backups_term_and_forgets_its_members(tmp_p
     machine.apply(8, 7, command("a")[1:])
     machine.apply(9, 7, roster_of(n2=Entry("h2:1", Wanted.VOTER))[1:])
     header = header_of(machine.state, term=7, voters=["n1", "n2"], cluster_id="old")
-    backup(tmp_path / "file", header, machine.state)
+    write_backup(tmp_path / "file", header, machine.state)
     restore(tmp_path / "file", tmp_path / "new", cluster_id="c1", node_id="n1", voters=["n1"])
     found = verify(tmp_path / "new")
     assert found.log.term == 7 and found.snapshots[0].voters == ("n1",)

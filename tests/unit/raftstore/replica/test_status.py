@@ -19,7 +19,7 @@ async def test_a_single_replica_is_leader_with_a_quorum(tmp_path: Path) -> None:
     config = StoreConfig(node_id="n1", data_dir=str(tmp_path), listen="127.0.0.1:5683")
     store = await EmbeddedStore.open(config)
     outcome = await store.submit(put("a"))
-    status = await store.replica.status()
+    status = await store.status()
     await store.close()
     assert (status.id, status.role, status.leader, status.has_quorum) == ("n1", "leader", "n1", True)
     assert status.commit_index == status.applied_index == status.durable_index == outcome.index
@@ -60,7 +60,7 @@ async def test_a_removed_replica_rejects_requests_with_its_removal_as_the_reason
     try:
         leader, (removed, other) = await three.leader(), await three.followers()
         await other.submit(put("a"))
-        assert await other.admin.remove(removed.id) == ""
+        assert await other.run(other.core.admin.remove(removed.id)) == ""
         left = [member.id for member in (await leader.status()).members]
         assert left == sorted([leader.id, other.id]), "gone at once, though still told of it"
         await eventually(lambda: removed.core.membership.excluded, "it knows", within_s=REACTION_S)

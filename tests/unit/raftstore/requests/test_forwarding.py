@@ -245,7 +245,7 @@ def test_queued_writes_share_one_entry_and_get_separate_outcomes() -> None:
     leader.intake.offer("n2", 5, 1, [txn(1), txn(2)])
     leader.intake.offer("n3", 8, 1, [txn(3)])
     leader.intake.flush()
-    assert len(leader.proposals) == 1 and leader.intake.txns == 3
+    assert len(leader.proposals) == 1
     leader.decide()
     assert [(to, epoch, a.seq, a.verdict) for to, epoch, a in leader.answers] == [
         ("n2", 5, 1, Verdict.APPLIED),

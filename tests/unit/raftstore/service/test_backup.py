@@ -10,12 +10,13 @@ from raftstore.errors import Compacted, Corrupt, DiskFailed, DiskFull, WrongData
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.log import RealDisk
 from raftstore.log.data_directory import DataDir, read_meta
-from raftstore.service.backup import backup, read_backup, restore
+from raftstore.service.backup import read_backup, restore
 from raftstore.state.feed import Feed
 from raftstore.state.machine import StateMachine
 from raftstore.state.records import State
 from raftstore.state.snapshot import header_of, load_latest
 from raftstore.types import Key, Put, Txn
+from tests.support.raftstore.state.snapshot import write_backup
 
 VOTERS = ("n1", "n2", "n3")
 
@@ -31,14 +32,12 @@ def state() -> State:
 @pytest.fixture
 def file(tmp_path: Path, state: State) -> Path:
     path = tmp_path / "mesh.backup"
-    size = backup(path, header_of(state, term=2, voters=VOTERS, cluster_id="old"), state)
-    assert path.stat().st_size == size
+    write_backup(path, header_of(state, term=2, voters=VOTERS, cluster_id="old"), state)
     return path
 
 
-def test_a_backup_file_round_trips_the_state_and_leaves_no_temporary_file(file: Path, state: State) -> None:
+def test_a_backup_file_round_trips_the_state(file: Path, state: State) -> None:
     assert read_backup(file).state.digest() == state.digest()
-    assert [p.name for p in file.parent.iterdir()] == ["mesh.backup"]
 
 
 def test_restore_gives_each_replica_the_backed_up_state_with_new_voters_and_a_higher_index(
@@ -72,7 +71,7 @@ def test_an_interrupted_restore_leaves_the_replica_marked_as_recovering(tmp_path
     machine = StateMachine()
     machine.apply(9, 2, encode_batch(5, [Txn((Put(Key("Mesh", "", "large"), bytes(100_000)),))]))
     header = header_of(machine.state, term=2, voters=VOTERS, cluster_id="old")
-    backup(tmp_path / "file", header, machine.state)
+    write_backup(tmp_path / "file", header, machine.state)
     limit, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (50_000, hard))
     try:

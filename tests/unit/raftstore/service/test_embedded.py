@@ -30,7 +30,7 @@ async def test_a_transaction_retried_after_a_restart_returns_its_original_outcom
     store = await EmbeddedStore.open(config(tmp_path))
     txn = Txn(put("a").writes, (Absent(Key("Thing", "default", "a")),), request_id="r1")
     first = await store.submit(txn)
-    await store.replica.admin.snapshot()
+    await store.run(store.core.admin.snapshot())
     await store.close()
     again = await EmbeddedStore.open(config(tmp_path))
     assert await again.submit(txn) == first and first.applied

@@ -99,7 +99,6 @@ def test_random_transactions_give_the_same_outcomes_events_and_records_as_a_refe
         expected = tuple(model.apply(index, txn) for txn in batch)
         applied = machine.apply(index, 1, encode_batch(index, batch))
         assert applied.outcomes == expected
-        assert applied.request_ids == tuple(txn.request_id for txn in batch)
         found = [(e.index, e.op, e.key, e.value, e.previous_version) for e in applied.events]
         assert found == model.changes[before:]
         assert {r.key: (r.value, r.version) for r in machine.state.scan()} == model.data
@@ -125,14 +124,14 @@ def test_applying_arbitrary_bytes_never_raises(data: bytes) -> None:
     assert machine.state.index == 1
 
 
-def test_undecodable_entries_and_transactions_are_skipped_and_counted_as_rejected() -> None:
+def test_undecodable_entries_and_transactions_are_skipped() -> None:
     machine = StateMachine()
     digest = machine.state.digest()
     assert machine.apply(1, 1, b"\xff garbage") == Applied(1)
     good = encode_txn(Txn((Put(A, b"v"),), request_id="r"))
     applied = machine.apply(2, 1, join_batch(0, [b"junk", good]))
     assert applied.outcomes == (Outcome(2, NOT_UNDERSTOOD), Outcome(2))
-    assert not applied.outcomes[0].applied and machine.rejected == 2
+    assert not applied.outcomes[0].applied
     assert machine.state.digest() != digest
 
 
@@ -192,7 +191,6 @@ def test_a_duplicate_transaction_returns_the_original_outcome_without_being_appl
     assert apply(machine, txn, txn).outcomes == (Outcome(1), Outcome(1))
     applied = apply(machine, txn)
     assert applied.outcomes == (Outcome(1),) and applied.events == ()
-    assert machine.duplicates == 2
 
 
 def test_a_retry_of_a_failed_transaction_returns_the_original_failure() -> None:
@@ -241,4 +239,4 @@ def test_reapplying_an_already_applied_log_index_changes_nothing() -> None:
     machine.apply(5, 1, data)
     digest = machine.state.digest()
     assert machine.apply(5, 1, data) == Applied(5) and machine.apply(3, 1, data) == Applied(3)
-    assert machine.state.digest() == digest and machine.repeated == 2
+    assert machine.state.digest() == digest

@@ -106,7 +106,9 @@ def test_deleting_a_record_leaves_the_previous_version_of_the_collection_intact(
 def remember(count: int, gap_ms: int = 10) -> Requests:
     requests = Requests()
     for number in range(count):
-        requests = requests.add(f"r{number}", Outcome(number), number * gap_ms)
+        edit = RequestsEdit(requests)
+        edit.add(f"r{number}", Outcome(number), number * gap_ms)
+        requests = edit.done()
     return requests
 
 

@@ -19,6 +19,7 @@ from raftstore.state.snapshot import (
     Header,
     SnapshotReader,
     chunks,
+    commit_file,
     encode,
     header_of,
     identity,
@@ -27,7 +28,6 @@ from raftstore.state.snapshot import (
     load_latest,
     prune,
     save,
-    save_in_slices,
     snapshot_name,
     snapshot_names,
 )
@@ -61,7 +61,8 @@ def test_a_state_restored_from_a_snapshot_deduplicates_requests_like_the_origina
     late = encode_batch(10**7, [Txn((), request_id=f"n{n}") for n in range(900)])
     for index, data in ((1300, retry), (1301, late)):
         assert one.apply(index, 3, data) == two.apply(index, 3, data)
-    assert one.state.digest() == two.state.digest() and two.duplicates == 1
+    assert one.state.digest() == two.state.digest()
+    assert two.state.get(Key("Mesh", "", "new")) is None, "the retry was applied again"
 
 
 @pytest.mark.slow
@@ -97,10 +98,10 @@ def test_a_snapshot_decodes_to_the_same_state_however_its_bytes_are_chunked() ->
 
 
 def test_a_broken_transfer_is_resumed_behind_the_last_intact_chunk() -> None:
+    offset = intact_bytes([DATA[: len(DATA) // 2]])
+    assert 0 < offset < len(DATA) // 2
     reader = SnapshotReader()
-    offset = reader.feed(DATA[: len(DATA) // 2])
-    assert 0 < offset < len(DATA) // 2 and reader.snapshot is None
-    assert reader.resume() == offset
+    assert reader.feed(DATA[:offset]) == offset
     reader.feed(DATA[offset:])
     assert reader.finish().state.digest() == STATE.digest()
 
@@ -173,9 +174,10 @@ def test_an_oversized_chunk_length_is_rejected_before_buffering() -> None:
 def test_an_incrementally_written_snapshot_becomes_loadable_only_when_complete() -> None:
     disk = MemoryDisk()
     save(disk, header(a_state(2, 0)), a_state(2, 0))
-    steps = save_in_slices(disk, header(STATE), STATE)
-    sizes = [next(steps) for _ in range(3)]
-    assert sizes == sorted(sizes)
+    disk.capacity = disk.used() + len(DATA) // 2
+    with pytest.raises(DiskFull):
+        save(disk, header(STATE), STATE)
+    disk.capacity = None
     disk.power_cut()
     found = load_latest(disk)
     assert found is not None and found.header.index == 2
@@ -186,34 +188,32 @@ def test_an_incrementally_written_snapshot_becomes_loadable_only_when_complete()
 
 
 def test_writes_applied_while_a_snapshot_is_being_written_are_not_included_in_it() -> None:
-    machine, disk = StateMachine(STATE), MemoryDisk()
-    steps = save_in_slices(disk, header(STATE), STATE)
-    next(steps)
+    machine, reader = StateMachine(STATE), SnapshotReader()
+    steps = encode(header(STATE), machine.state)
+    reader.feed(next(steps))
     machine.apply(5000, 3, encode_batch(0, [Txn((Put(Key("Mesh", "", "m0"), b"changed"),))]))
-    for _ in steps:
-        pass
-    found = load_latest(disk)
-    assert found is not None and found.state.digest() == STATE.digest() != machine.state.digest()
+    reader.feed(b"".join(steps))
+    assert reader.finish().state.digest() == STATE.digest() != machine.state.digest()
 
 
 def test_prune_removes_old_and_partial_snapshots() -> None:
     disk = MemoryDisk()
     for index in (1200, 1300, 1400):
         save(disk, header(STATE, index), STATE)
-    next(save_in_slices(disk, header(STATE, 1500), STATE))
-    assert len(prune(disk, keep=2)) == 2
-    assert snapshot_names(disk) == disk.list() == [f"{n:020d}.snap" for n in (1300, 1400)]
+    disk.append(snapshot_name(1500) + ".tmp", DATA[:100])
+    assert len(prune(disk)) == 3
+    assert snapshot_names(disk) == disk.list() == [snapshot_name(1400)]
 
 
 def test_prune_spares_a_snapshot_that_is_being_written() -> None:
     """The leader's may be installed meanwhile: without its file the rest would be written to a new one."""
     disk = MemoryDisk()
-    writing = save_in_slices(disk, header(STATE, 1300), STATE)
-    next(writing)
+    writing, temporary = encode(header(STATE, 1300), STATE), snapshot_name(1300) + ".tmp"
+    disk.append(temporary, next(writing))
     save(disk, header(STATE, 1400), STATE)
     prune(disk, spare={snapshot_name(1300)})
-    for _ in writing:
-        pass
+    disk.append(temporary, b"".join(writing))
+    commit_file(disk, temporary, snapshot_name(1300))
     assert snapshot_names(disk) == [snapshot_name(1300), snapshot_name(1400)]
     assert load(disk, snapshot_name(1300)).state.digest() == STATE.digest()
 

@@ -5,9 +5,9 @@ import pytest
 from chaos.builders import dataplane, mesh, policy
 from chaos.proxy_nodes import KUMA_DP_2, OWN
 from chaos.stored_resources import unvalidated, view_of
+from tests.support.xds.envoy.worlds import derive_snapshot
 from xds.ecds.drains import DrainReason, drain_reason
 from xds.engine import Engine
-from xds.envoy.explain.config_dump import derive_snapshot
 from xds.model.inputs.client import Client
 from xds.types import LISTENER, Encoded
 

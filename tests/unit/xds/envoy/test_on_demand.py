@@ -25,6 +25,7 @@ from tests.support.xds.on_demand import (
 )
 from xds.demand_requests import LISTED, MARKER, NAME, PREFIX
 from xds.envoy import limits
+from xds.envoy.explain.dependencies import explain
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.resources.on_demand import WAY_BACK
 from xds.model.inputs.addresses.vips import service_vips
@@ -285,7 +286,8 @@ def test_inspecting_an_on_demand_proxy_includes_destinations_that_it_has_not_loa
     snapshot = DerivedConfigSource(plane.view).connect(Envoy(plane).node, lambda deltas: None).snapshot()
     assert snapshot is not None
     assert {WAY_BACK, f"outbound:{A}:80"} <= set(snapshot[LISTENER])
-    assert plane.source.explain("default", "web-1", LISTENER, f"outbound:{A}:80") is not None
+    plan = DerivedConfigSource(plane.view).plan_query(Envoy(plane).node)
+    assert explain(plane.source.engine, plan, LISTENER, f"outbound:{A}:80") is not None
 
 
 # --- limits ----------------------------------------------------------------------------------------

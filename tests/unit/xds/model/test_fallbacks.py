@@ -101,6 +101,16 @@ def test_cross_zone_balancing_gets_outlier_detection_only_with_per_instance_endp
     assert ("outlierDetection" in cluster) == bool(labels)
 
 
+def test_an_http_connection_to_a_single_remote_instance_ends_before_a_stopping_ingress() -> None:
+    member = far_service()
+    member["labels"] = {**member["labels"], "app": "api", SLOTS_LABEL: "aaa"}
+    service = everywhere()
+    service["spec"]["ports"][0]["appProtocol"] = "http"
+    cluster = config(member, service, *FALLBACKS)[CLUSTER]["default_api___mzsvc_80"]
+    (options,) = cluster["typedExtensionProtocolOptions"].values()
+    assert options["commonHttpProtocolOptions"]["maxConnectionDuration"] == "20s"
+
+
 def test_with_default_outlier_detection_unreachable_instances_are_omitted_from_the_endpoints() -> None:
     degraded = config(*INSTANCES, unreachable("api-3"), *FALLBACKS)
     assert [len(locality["lbEndpoints"]) for locality in degraded[ENDPOINT]["api"]["endpoints"]] == [2]

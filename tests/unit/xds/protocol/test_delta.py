@@ -31,6 +31,7 @@ from tests.support.xds.playbook import (
     served,
     warm,
 )
+from xds.encode import encode
 from xds.limits import (
     NAMES_PER_TYPE_MAX,
     NODE_METADATA_BYTES_MAX,
@@ -39,7 +40,7 @@ from xds.limits import (
     TYPES_PER_STREAM_MAX,
 )
 from xds.proto import msg, serialize
-from xds.protocol.clusters import endpoints_in
+from xds.protocol.clusters import endpoints_of
 from xds.types import CLUSTER
 
 ALL = [CDS, LDS, RDS, EDS]
@@ -387,7 +388,7 @@ def test_a_cluster_update_resends_the_endpoints_of_its_eds_service_name() -> Non
 
 def test_a_static_cluster_has_no_eds_resource_name() -> None:
     static = msg("envoy.config.cluster.v3.Cluster")(name="A", type="STATIC")
-    assert endpoints_in(serialize(static)) is None
+    assert endpoints_of(encode(CLUSTER, "A", static)) is None
 
 
 def test_deleted_endpoints_are_sent_as_an_empty_assignment_instead_of_a_removal() -> None:
@@ -462,6 +463,12 @@ def test_an_oversized_node_message_fails_with_resource_exhausted() -> None:
     assert Playbook(delta()) >> Raw(serialize(request))
     request.node.metadata["more"] = "x" * NODE_METADATA_BYTES_MAX
     assert Playbook(delta()) >> Raw(serialize(request)) << Refused("RESOURCE_EXHAUSTED")
+
+
+def test_node_metadata_that_is_not_json_fails_with_invalid_argument() -> None:
+    request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(type_url=CLUSTER, node={"id": NODE})
+    request.node.metadata["weight"] = float("nan")
+    assert Playbook(delta()) >> Raw(serialize(request)) << Refused("INVALID_ARGUMENT")
 
 
 @pytest.mark.slow

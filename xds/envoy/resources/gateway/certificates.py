@@ -1,7 +1,5 @@
 """The certificates of gateways, which users store as Secrets of a mesh, or in the MeshGateway itself."""
 
-import base64
-import binascii
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
@@ -9,7 +7,7 @@ from typing import Any, NamedTuple
 from xds.engine import Context, derivation
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.resources.backends import Item
-from xds.model.inputs.secret_material import secret_value, split_pem
+from xds.model.inputs.secret_material import from_base64, secret_value, split_pem
 from xds.types import SECRET, Encoded
 
 _EC_PUBLIC_KEY = bytes.fromhex("2a8648ce3d0201")  # the object identifier in a key of this type
@@ -31,14 +29,7 @@ def certificates_of(sources: Iterable[Mapping[str, Any]]) -> Iterator[Certificat
         elif text := source.get("inlineString"):
             yield Certificate(pem=str(text).encode())
         elif encoded := source.get("inline"):
-            yield Certificate(pem=_decoded(str(encoded)))
-
-
-def _decoded(text: str) -> bytes:
-    try:
-        return base64.b64decode(text)
-    except binascii.Error:
-        return b""
+            yield Certificate(pem=from_base64(str(encoded)))
 
 
 @derivation
@@ -61,7 +52,7 @@ def _is_elliptic(key: bytes) -> bool:
     if b"BEGIN EC " in key:
         return True
     lines = [line.strip() for line in key.splitlines() if b"-----" not in line]
-    return _EC_PUBLIC_KEY in _decoded(b"".join(lines).decode(errors="replace"))
+    return _EC_PUBLIC_KEY in from_base64(b"".join(lines).decode(errors="replace"))
 
 
 def secret_items(ctx: Context, mesh: str, certificates: Iterable[Certificate]) -> Iterator[Item]:

@@ -8,7 +8,6 @@ import msgspec
 
 from mesh.proxies.capabilities import Counting
 from xds.ecds.split import as_listener_variant, encode_listener
-from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import (
     ADS,
@@ -16,6 +15,7 @@ from xds.envoy.draft import (
     Fields,
     Typed,
     duration_ns,
+    encode_draft,
     named_extension,
     seconds,
     serialized,
@@ -93,7 +93,7 @@ def runtime_layer(ctx: Context, limits: tuple[tuple[str, int], ...]) -> Encoded:
     """Return the runtime layer that gateways request: the connection limits of listeners."""
     layer = {f"envoy.resource_limits.listener.{name}.connection_limit": limit for name, limit in limits}
     draft = {"name": RUNTIME_LAYER, "layer": Fields(layer)}
-    return encode(RUNTIME, RUNTIME_LAYER, serialized(RUNTIME.rpartition("/")[2], draft))
+    return encode_draft(RUNTIME, draft)
 
 
 @derivation
@@ -113,7 +113,7 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
     transparency.remove_marks(draft)
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
-    return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))
+    return encode_draft(ROUTE, draft)
 
 
 def _virtual_host(value: Routes, host: Host) -> Draft:
@@ -188,8 +188,7 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     if value.fails_over:
         for manager in hcm.managers(draft):
             hcm.insert_http_filter(manager, zone_failover.http_filter())
-    if value.capabilities.listener_keepalive:
-        transparency.detect_dead_clients(draft, caps_rto=value.capabilities.caps_rto)
+    transparency.detect_dead_clients(draft, value.capabilities)
     traffic_stats.count_traffic(draft, value.capabilities.counting, traffic_stats.OUTBOUND)
     traffic_stats.count_handshakes(draft, value.capabilities.counting, value.port)
     # With HTTPS, each host name has a chain, and adding one must not drain the others.

@@ -21,9 +21,8 @@ from mesh.proxies.installed_hosts import is_in_transition, learned_access, prove
 from mesh.proxies.types import OWN_CALLS_CHAIN
 from mesh.resource import ENV, K8S_NAMESPACE, SERVICE_TAG, is_proxyless
 from xds.ecds.split import SERVER_IDS_FILTER, encode_listener
-from xds.encode import encode
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import Draft, named_extension, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, traffic_stats, transparency
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
@@ -426,4 +425,4 @@ def direct_cluster(
     if clears_mark:
         binding = draft.setdefault("upstream_bind_config", {})
         binding["socket_options"] = [*binding.get("socket_options", ()), _CLEAR_MARK]
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)

@@ -1,9 +1,7 @@
 """The DNS listener: Envoy resolves the host names of destinations if the runner does not."""
 
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named_extension, seconds, serialized, wrap_value
-from xds.envoy.messages import hcm
+from xds.envoy.draft import Draft, encode_draft, named_extension, seconds, wrap_value
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.dynamic_config import DNS_TTL_S
 from xds.model.inputs.addresses.names import Names, addresses_by_name
@@ -48,4 +46,4 @@ def dns_listener(ctx: Context, names: Names, port: int, unified: bool, reuse_por
         "enable_reuse_port": wrap_value(reuse_port),
         "listener_filters": [named_extension("envoy.filters.udp.dns_filter", FILTER, config)],
     }
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return encode_draft(LISTENER, draft)

@@ -10,7 +10,7 @@ from mesh.proxies.capabilities import Counting
 from xds.ecds.split import encode_listener
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrap_value
+from xds.envoy.draft import Draft, encode_draft, serialized, wrap_value
 from xds.envoy.messages import cluster, forward_proxy, hcm, holding, outside, traffic_stats, transparency
 from xds.envoy.policies import hooks
 from xds.model.loading import listed_addresses
@@ -29,8 +29,7 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     draft["use_original_dst"] = wrap_value(True)
     if inbound:
         draft["enable_reuse_port"] = wrap_value(passthrough.capabilities.reuse_port)
-        if passthrough.capabilities.listener_keepalive:
-            transparency.detect_dead_clients(draft, caps_rto=passthrough.capabilities.caps_rto)
+        transparency.detect_dead_clients(draft, passthrough.capabilities)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
     if passthrough.capabilities.discovers_http_filters and not inbound:
@@ -90,7 +89,7 @@ def passthrough_cluster(
     name = naming.passthrough_name(direction, ip_version, unified=unified)
     draft = cluster.passthrough(name, inbound_ip_version=ip_version if direction == "inbound" else 0)
     transparency.complete_cluster(draft, caps_rto=caps_rto)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
@@ -109,11 +108,11 @@ def matched_cluster(
     if http2 is not None:
         cluster.set_http_version(draft, http2=http2)
         transparency.complete_server_pool(draft, transparency.TO_OUTSIDE)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return encode_draft(CLUSTER, draft)
 
 
 @derivation
 def no_destination_cluster(ctx: Context) -> Encoded:
     """Return the cluster without endpoints that closes inbound connections to disallowed ports."""
     name = naming.NO_DESTINATION_INBOUND
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.nowhere(name)))
+    return encode_draft(CLUSTER, cluster.nowhere(name))

@@ -12,6 +12,7 @@ from chaos.builders import MTLS
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.memory.store import MemoryStore
 from chaos.waiting import eventually
 from cp.pki.certificates.issuer import Issued
@@ -30,7 +31,6 @@ from mesh.documents.codec import to_document
 from raftstore.errors import Unavailable
 from tests.support.cp.proxies.world import node
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints
-from xds.server.ads_server import AdsServer
 from xds.server.stream import Observer
 from xds.types import CLUSTER, ENDPOINT
 
@@ -64,7 +64,7 @@ class Rig:
             lambda mesh, name: self.issued.get((mesh, name)),
         )
         observers: list[Observer] = [self.connections, XdsMetrics(self.metrics, self.connections)]
-        self.server = AdsServer(self.source, admit_all(register=self.registrar.register), observers)
+        self.server = ListeningAdsServer(self.source, admit_all(register=self.registrar.register), observers)
         self.tasks = [asyncio.create_task(self.live.run())]
         self.channel: grpc.aio.Channel
 

@@ -12,6 +12,7 @@ import grpc.aio
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.admission import admit_all
+from chaos.memory.ads_server import ListeningAdsServer
 from chaos.memory.store import MemoryStore
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.server.balance import (
@@ -28,7 +29,6 @@ from tests.support.cp.proxies.world import node
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.xds.fixtures import StaticSource, cluster
 from tests.support.xds.server.ads_server import serving
-from xds.server.ads_server import AdsServer
 
 
 class ThreeReplicas(MemoryStore):
@@ -49,7 +49,7 @@ async def test_rebalancer_closes_only_the_excess_xds_streams_with_unavailable() 
     source.put(cluster("a"))
     settings = Streams(balance_per_second=1000, balance_interval=0.005)
     balancer = Balancer(store, connections, settings, "h-cp-1-1", "cp-1", alone=True)
-    async with serving(AdsServer(source, admit_all(), observers=[connections])) as connect:
+    async with serving(ListeningAdsServer(source, admit_all(), observers=[connections])) as connect:
         clients = [connect(FakeEnvoy(f"default.p{number}")) for number in range(40)]
         async with asyncio.timeout(60):
             while sum(each.stream.status.acked == each.responses > 0 for each in connections) < 40:

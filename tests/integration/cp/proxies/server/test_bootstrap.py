@@ -28,9 +28,11 @@ from mesh.proxies.capabilities import (
     capabilities_of,
 )
 from mesh.resource import Resource
+from mesh.view import View
 from raftmesh_base import yaml_loader
 from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key
 from tests.support.certificates import make_certificate
+from tests.support.cp.proxies.server.bootstrap import bootstrap_settings
 from xds import proto
 from xds.config_source import Authenticator, NodeInfo, StreamRefused
 
@@ -62,13 +64,9 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 async def serving(
     settings: Settings, *stored: Resource, admission: Authenticator | None = None
 ) -> AsyncIterator[TestClient[Any, Any]]:
-    known = {(resource.kind, resource.mesh, resource.name): resource for resource in stored}
+    view = View.of(stored, 1)
     app = web.Application()
-    app.add_routes(
-        Bootstrap(
-            settings, lambda kind, mesh, name: known.get((kind, mesh, name)), admission or AdmitAll()
-        ).routes()
-    )
+    app.add_routes(Bootstrap(settings, lambda: view, admission or AdmitAll()).routes())
     async with TestClient(TestServer(app)) as client:
         yield client
 
@@ -90,7 +88,7 @@ async def config(settings: Settings, *stored: Resource, **changes: Any) -> dict[
 
 @pytest.fixture
 def settings(certificate: bytes) -> Settings:
-    return Settings(cert_pem=certificate, listen_port=5678)
+    return bootstrap_settings(certificate)
 
 
 def endpoints(answer: dict[str, Any]) -> list[tuple[str, int]]:
@@ -254,7 +252,7 @@ async def test_a_request_without_a_token_is_told_how_to_get_one(settings: Settin
 
 
 async def test_without_authentication_no_token_is_needed(certificate: bytes) -> None:
-    open_door = Settings(cert_pem=certificate, listen_port=5678, dp_token_required=False)
+    open_door = bootstrap_settings(certificate, {"dpServer.authn.dpProxy.type": "none"})
     assert (await ask(open_door, dataplaneToken=""))[0] == 200
 
 
@@ -376,9 +374,7 @@ def leaf_certificate() -> str:
 async def test_bootstrap_adds_a_traffic_stats_sink_only_if_envoy_and_cluster_versions_support_it(
     certificate: bytes, envoy: str, interval_s: float, counting: Counting
 ) -> None:
-    counted = Settings(
-        cert_pem=certificate, listen_port=5678, traffic=True, stats_interval_s=lambda: interval_s
-    )
+    counted = bootstrap_settings(certificate, stats_interval_s=lambda: interval_s)
     answer = await config(counted, version={"envoy": {"version": envoy}}, features=[TRAFFIC_STATS])
     assert capabilities_of(answer["node"]["metadata"]).counting == counting
     assert ("statsSinks" in answer, "clusterManager" in answer) == (bool(counting), not counting)
@@ -391,7 +387,7 @@ async def test_bootstrap_adds_a_traffic_stats_sink_only_if_envoy_and_cluster_ver
 async def test_bootstrap_filters_and_defers_stats_only_if_envoy_and_cluster_versions_support_it(
     certificate: bytes, envoy: str, is_enabled: bool, is_lean: bool
 ) -> None:
-    lean = Settings(cert_pem=certificate, listen_port=5678, lean_stats=is_enabled)
+    lean = bootstrap_settings(certificate, {"bootstrapServer.params.leanStats": is_enabled})
     answer = await config(lean, version={"envoy": {"version": envoy}}, features=[LEAN_STATS])
     assert capabilities_of(answer["node"]["metadata"]).lean_stats == is_lean
     assert ("statsMatcher" in answer["statsConfig"], "deferredStatOptions" in answer) == (is_lean, is_lean)
@@ -401,9 +397,7 @@ async def test_bootstrap_filters_and_defers_stats_only_if_envoy_and_cluster_vers
 async def test_bootstrap_sets_the_count_pending_requests_runtime_flag_only_for_newer_envoys(
     certificate: bytes, envoy: str, has_flag: bool
 ) -> None:
-    answer = await config(
-        Settings(cert_pem=certificate, listen_port=5678), version={"envoy": {"version": envoy}}
-    )
+    answer = await config(bootstrap_settings(certificate), version={"envoy": {"version": envoy}})
     flags = answer["layeredRuntime"]["layers"][0]["staticLayer"]
     assert any(flag.endswith("count_pending_requests") for flag in flags) == has_flag
 
@@ -412,13 +406,13 @@ async def test_bootstrap_sets_the_count_pending_requests_runtime_flag_only_for_n
 async def test_bootstrap_enables_the_early_deny_feature_only_for_envoy_versions_that_support_it(
     certificate: bytes, envoy: str, denies_early: bool
 ) -> None:
-    settings = Settings(cert_pem=certificate, listen_port=5678, filter_discovery=True)
+    settings = bootstrap_settings(certificate, {"bootstrapServer.params.filterDiscovery": True})
     answer = await config(settings, version={"envoy": {"version": envoy}})
     assert capabilities_of(answer["node"]["metadata"]).denies_early == denies_early
 
 
 async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: bytes) -> None:
-    answer = await config(Settings(cert_pem=certificate, listen_port=5678))
+    answer = await config(bootstrap_settings(certificate))
     (ads,) = (
         cluster for cluster in answer["staticResources"]["clusters"] if cluster["name"] == "ads_cluster"
     )
@@ -427,7 +421,7 @@ async def test_envoy_offers_tls_1_2_and_1_3_to_the_control_plane(certificate: by
 
 
 async def test_json_and_yaml_bootstrap_formats_have_the_same_content(certificate: bytes) -> None:
-    async with serving(Settings(cert_pem=certificate, listen_port=5678)) as client:
+    async with serving(bootstrap_settings(certificate)) as client:
         as_yaml = await (await client.post("/bootstrap", json=REQUEST)).text()
         as_json = await (
             await client.post("/bootstrap", json=REQUEST, headers={FORMAT_HEADER: "json"})

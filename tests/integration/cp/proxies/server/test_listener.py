@@ -24,10 +24,12 @@ from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.memory.admission import AdmitAll, admit_all
 from chaos.waiting import REACTION_S, eventually
 from cp.net.listener import PREFACE, DpServer, ProtocolDetector
-from cp.proxies.server.bootstrap import Bootstrap, Settings
+from cp.proxies.server.bootstrap import Bootstrap
 from dp.ports import free_port
 from mesh.proxies.capabilities import DELTA
+from mesh.view import View
 from tests.support.certificates import Certificate, make_certificate
+from tests.support.cp.proxies.server.bootstrap import bootstrap_settings
 from tests.support.virtualtime import MEETINGS, run
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
 from tests.support.xds.real_envoy import running, upstream
@@ -77,14 +79,10 @@ async def serving(
     ads = AdsServer(source, admit_all(), observers=observers)
     listening = socket.create_server(("127.0.0.1", port))
     bound: int = listening.getsockname()[1]
-    settings = Settings(
-        cert_pem=Path(certificate.cert_path).read_bytes(),
-        listen_port=bound,
-        dp_token_required=False,
-        hds=False,
-    )
+    changes = {"dpServer.authn.dpProxy.type": "none", "dpServer.hds.enabled": False}
+    settings = bootstrap_settings(Path(certificate.cert_path).read_bytes(), changes, port=bound)
     app = web.Application()
-    app.add_routes(Bootstrap(settings, lambda kind, mesh, name: None, AdmitAll()).routes())
+    app.add_routes(Bootstrap(settings, View.empty, AdmitAll()).routes())
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate.cert_path, certificate.key_path)
     server = DpServer(ads, app, tls, first_bytes_timeout, **limits)

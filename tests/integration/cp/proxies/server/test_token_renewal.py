@@ -7,7 +7,7 @@ import pytest
 
 from cp.auth.token_claims import CLAIMS_BYTES_MAX
 from cp.auth.tokens import issue, new_key, sign
-from dp.credentials.renewal import Outcome, Renewer
+from dp.credentials.renewal import Outcome, request_renewal
 from dp.options import Options
 from dp.ports import free_ports
 from tests.support.cp.auth.endpoints import CLIENTS, started
@@ -26,9 +26,9 @@ async def test_token_renewal_skips_an_unreachable_control_plane_and_rejects_an_i
     endpoints = await started(make_api, tmp_path, client, **ISSUERS)
     worker, (keys, claims), now_s = endpoints.api.worker, CLIENTS[client], int(time.time())
     urls = tuple(f"https://localhost:{port}" for port in (*free_ports(1), worker.ports["dpServer.port"]))
-    renewer = Renewer(Options(urls, "", "", ca_cert=endpoints.certificate.read_bytes()))
+    options = Options(urls, "", "", ca_cert=endpoints.certificate.read_bytes())
     old = issue(worker.live.view, keys, claims | {"Long": "x" * CLAIMS_BYTES_MAX}, now_s - 400, 600)
-    new = await renewer.renew(old)
+    new = await request_renewal(options, old)
     assert new.outcome is Outcome.VALID and new.text != old and 0 < new.renew_in_s <= 300 < new.expires_in_s
     assert await endpoints.outcome("/bootstrap", new.text) == "OK"
     user_keys, user_claims = CLIENTS["user"]
@@ -38,4 +38,4 @@ async def test_token_renewal_skips_an_unreachable_control_plane_and_rejects_an_i
         issue(worker.live.view, keys, claims, now_s - 700, 600),
         issue(worker.live.view, user_keys, user_claims, now_s - 400, 600),
     ):
-        assert (await renewer.renew(invalid)).outcome is Outcome.REFUSED
+        assert (await request_renewal(options, invalid)).outcome is Outcome.REFUSED

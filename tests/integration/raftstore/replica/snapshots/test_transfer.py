@@ -47,7 +47,7 @@ async def behind(three: Replicas) -> tuple[Replica, str, int]:
     for start in range(0, 80, 10):
         several = (leader.submit(put(f"w{start + n}", block)) for n in range(10))
         outcomes = await asyncio.gather(*several)
-    await leader.admin.snapshot()
+    await leader.run(leader.core.admin.snapshot())
     assert leader.core.wal.first_index > 5
     return leader, away.id, outcomes[-1].index
 
@@ -116,7 +116,7 @@ async def test_a_follower_catches_up_from_the_new_leaders_snapshot_after_an_inte
     leader, away, index = await behind(three)
     other = next(each for each in three.running.values() if each is not leader)
     last = await other.submit(put("last"))
-    await other.admin.snapshot()
+    await other.run(other.core.admin.snapshot())
     assert other.core.wal.first_index > 5
     async with stalled_transfer(three, leader, away) as replica:
         await hand_over(leader, other)
@@ -136,7 +136,7 @@ async def test_a_restarted_receiver_resumes_the_transfer(
         await three.stop(away)
     for number in range(20):
         outcome = await leader.submit(put(f"later{number}"))
-    assert await leader.admin.snapshot() > index
+    assert await leader.run(leader.core.admin.snapshot()) > index
     (part,) = (three.root / away / "snapshots").glob("*.part")
     had = part.stat().st_size
     with part.open("r+b") as file:
@@ -159,7 +159,7 @@ async def test_a_new_leader_with_the_same_snapshot_resumes_the_transfer_at_its_o
     await eventually(
         lambda: other.core.node.applied_index == leader.core.node.applied_index, "they stand at one index"
     )
-    assert await other.admin.snapshot() == leader.core.compactor.index
+    assert await other.run(other.core.admin.snapshot()) == leader.core.compactor.index
     assert other.core.wal.first_index > 5
     # The former leader sends until its next tick. A chunk behind the dropped ones would make the follower disconnect.
     async with stalled_transfer(three, leader, away) as replica:
@@ -179,7 +179,7 @@ async def test_a_new_leader_sends_its_own_snapshot_if_the_old_one_dies_in_mid_tr
     leader, away, _ = await behind(three)
     other = next(replica for replica in three.running.values() if replica is not leader)
     outcome = await other.submit(put("later"))
-    await other.admin.snapshot()
+    await other.run(other.core.admin.snapshot())
     assert other.core.wal.first_index > 5
     async with stalled_transfer(three, leader, away) as replica:
         await three.stop(leader.id)
@@ -231,7 +231,7 @@ async def test_malformed_snapshot_chunks_and_bad_checksums_are_rejected(three: R
 async def test_snapshot_chunks_beyond_the_flow_control_window_are_rejected(tmp_path: Path) -> None:
     """A peer must not fill the memory of a replica whose disk is slow."""
     store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path / "data")))
-    receiver = store.replica.core.transfers.receiver
+    receiver = store.core.transfers.receiver
     receiver.offered("n2", Offer(1_000_000, 1 << 40, 1))
     current = receiver._current
     assert current is not None
@@ -260,10 +260,10 @@ async def test_compaction_keeps_the_log_entries_that_follow_a_snapshot_being_tra
     """Or who gets the snapshot would at once need the next one."""
     leader, away, _ = await behind(three)
     index = leader.core.compactor.index
-    leader.core.transfers.needed(away)
-    assert set(leader.core.transfers.held().values()) == {index}
+    leader.core.transfers.sender.needed(away)
+    assert set(leader.core.transfers.sender.held().values()) == {index}
     for number in range(30):
         await leader.submit(put(f"later{number}"))
-    await leader.admin.snapshot()
+    await leader.run(leader.core.admin.snapshot())
     assert leader.core.wal.first_index <= index
     assert len(list((three.root / leader.id / "snapshots").glob("*.snap"))) == 2

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from chaos.harness.api_client import ApiClient
 from chaos.waiting import eventually
-from cp.net.api_client import ApiClient
 from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.demo.processes import Process

@@ -12,13 +12,13 @@ import pytest
 import raftmesh.cli
 from cp.api.resources.writing import GUARDING
 from cp.api.routing import Operation
-from cp.process.extensions import all_routes
 from mesh.registry import KINDS
 from raftmesh.cli.errors import HarmfulWrite
 from raftmesh.cli.manual.commands import walk
 from raftmesh.cli.resources.writing.confirmation import confirm_harm, confirm_plan
 from raftmesh.client.client import Client
 from raftmesh_api.transactions import Plan, Written
+from scripts.reference.routes import all_routes
 
 NO_RESOURCES = "it writes no resource that proxies use"
 CREDENTIALS = "credentials and revocations are never undone automatically"

@@ -4,9 +4,13 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from cp.proxies.lifecycle.listening import Listening
+from cp.proxies.lifecycle.presence import newest_replaced
 from cp.proxies.lifecycle.served_proxies import HANDOVER_S
+from mesh.instance_status import InstanceStatus, OldEnvoy
+from mesh.kinds.base import required
 from mesh.proxies.readiness import NONE_CLOSED, closed_ports_in
 from tests.support.cp.proxies.world import Client, World, node
 from tests.support.virtualtime import run
@@ -74,6 +78,26 @@ def test_dataplane_reverts_to_the_old_envoy_if_its_replacement_disconnects(at: i
             await asyncio.sleep(1)
             assert service(world) == "old"
             world.check()
+
+    run(story())
+
+
+@pytest.mark.parametrize("at", [0, 1])
+def test_an_old_envoy_does_not_bring_back_a_proxy_that_has_stopped(at: int) -> None:
+    async def story() -> None:
+        async with World(2) as world:
+            old = await connect(world, OLD, at)
+            new = await connect(world, NEW)
+            insight = required(world.insight())
+            instance = InstanceStatus(old_envoys=(OldEnvoy(run_id="a" * 32),))
+            stream = structs.replace(insight.spec.subscriptions[-1], instance=instance, state="goodbye")
+            await world.log.submit(newest_replaced(insight, stream, "proxy deregistered").transaction())
+            await asyncio.sleep(1)
+            new.cut()
+            await asyncio.sleep(30)
+            assert world.dataplane() is None or service(world) == "new"
+            old.cut()
+            await world.until(lambda: world.dataplane() is None)
 
     run(story())
 

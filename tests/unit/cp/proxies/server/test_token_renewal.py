@@ -1,6 +1,7 @@
 """Unit tests of cp/proxies/server/token_renewal.py."""
 
-from cp.proxies.server.token_renewal import _with_credential, _with_expiry
+from cp.proxies.lifecycle.presence import credential_replaced
+from cp.proxies.server.token_renewal import _with_expiry
 from mesh.documents.codec import decode_value
 from mesh.kinds.observability.insights import DataplaneInsight
 from mesh.proxies.credential import credential_in
@@ -13,7 +14,9 @@ def test_a_newly_registered_dataplane_is_still_owned_by_its_proxy_after_a_token_
     metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
     spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
     insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
-    txn = _with_credential(insight, _with_expiry(160, credential_in(insight)))
+    txn = credential_replaced(
+        insight, _with_expiry(160, credential_in(insight)), "token renewed"
+    ).transaction()
     (put,) = txn.writes
     assert isinstance(put, Put)
     renewed = decode_value(insight.key, put.value, 8, 0, 0)

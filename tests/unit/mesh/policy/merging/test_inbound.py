@@ -37,20 +37,20 @@ def test_rules_with_matches_are_tried_from_the_most_precise() -> None:
     sni = {"sni": {"type": "Exact", "value": "x.example"}}
     both = exact | sni
     rules = _rules({"rules": [_rule(n, m) for n, m in enumerate((sni, short, exact, long, both), 1)]})
-    assert [match for match, _ in rules.matched()] == [both, exact, long, short, sni]
+    assert [match for match, _ in rules.matched] == [both, exact, long, short, sni]
 
 
 def test_a_rule_with_a_match_inherits_from_the_catch_all() -> None:
     match = _spiffe("Exact", "spiffe://a/b")
     rules = _rules({"rules": [_rule(1), {"default": {"idleTimeout": "5s"}}, _rule(3, match)]})
-    ((_, rule),) = rules.matched()
+    ((_, rule),) = rules.matched
     assert rule.config == {"http": {"requestTimeout": "3s"}, "idleTimeout": "5s"}
 
 
 def test_equal_matches_of_two_policies_are_one_rule() -> None:
     match = _spiffe("Exact", "spiffe://a/b")
     rules = _rules({"rules": [_rule(1, match)]}, {"rules": [_rule(2, match)]})
-    ((_, rule),) = rules.matched()
+    ((_, rule),) = rules.matched
     assert rule.config == {"http": {"requestTimeout": "1s"}}
     assert len(rule.origins) == 2
 

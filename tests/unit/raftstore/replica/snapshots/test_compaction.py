@@ -31,20 +31,20 @@ async def test_automatic_and_manual_snapshots_truncate_the_log_and_records_survi
     tmp_path: Path,
 ) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
-    replica = store.replica
+    replica = store
     for number in range(120):
         outcome = await store.submit(put(f"w{number}"))
     await eventually(
         lambda: replica.core.compactor.index >= 50, "a snapshot is made by itself", within_s=REACTION_S
     )
     assert replica.core.wal.first_index >= replica.core.compactor.index - 10
-    assert await replica.admin.snapshot() == outcome.index
+    assert await replica.run(replica.core.admin.snapshot()) == outcome.index
     assert len(snapshot_names(replica.core.storage.snapshots)) == 1, "older ones are removed"
     assert replica.core.wal.first_index == outcome.index - 10, "a trailing window stays"
     await store.close()
     again = await EmbeddedStore.open(config(tmp_path))
     records, _ = await read(again, outcome.index)
-    assert len(records) == 120 and again.replica.core.compactor.index == outcome.index
+    assert len(records) == 120 and again.core.compactor.index == outcome.index
     await again.close()
 
 
@@ -52,7 +52,7 @@ async def test_automatic_and_manual_snapshots_truncate_the_log_and_records_survi
 async def test_writes_go_on_while_a_snapshot_is_made(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     await asyncio.gather(*(store.submit(put(f"w{n}", b"x" * 1000)) for n in range(3000)))
-    making = asyncio.create_task(store.replica.admin.snapshot())
+    making = asyncio.create_task(store.run(store.core.admin.snapshot()))
     during = 0
     while not making.done():
         await store.submit(put(f"during{during}"))
@@ -69,18 +69,18 @@ async def test_writes_go_on_while_a_snapshot_is_made(tmp_path: Path) -> None:
 async def test_feed_history_expires_by_age_on_an_idle_store(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
     outcome = await store.submit(put("a"))
-    feed, now = store.replica.core.feed, asyncio.get_running_loop().time()
-    store.replica.core._tick(now)
+    feed, now = store.core.feed, asyncio.get_running_loop().time()
+    store.core._tick(now)
     assert feed.commits == 1
-    store.replica.core._tick(now + 2 * limits.FEED_AGE_MS_MAX / 1000)
+    store.core._tick(now + 2 * limits.FEED_AGE_MS_MAX / 1000)
     assert feed.commits == 0 and feed.first_index == outcome.index
     await store.close()
 
 
 async def test_no_new_snapshot_is_taken_without_new_entries(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
-    first = await store.replica.admin.snapshot()
-    assert await store.replica.admin.snapshot() == first
+    first = await store.run(store.core.admin.snapshot())
+    assert await store.run(store.core.admin.snapshot()) == first
     await store.close()
 
 
@@ -89,7 +89,7 @@ async def test_a_snapshot_that_had_no_room_is_tried_again(
 ) -> None:
     monkeypatch.setattr(compaction, "RETRY_S", 0.05)
     store = await EmbeddedStore.open(StoreConfig(node_id="n1", data_dir=str(tmp_path), snapshot_bytes=10_000))
-    disk, failures = store.replica.core.storage.snapshots, [OSError(errno.ENOSPC, "No space left")] * 2
+    disk, failures = store.core.storage.snapshots, [OSError(errno.ENOSPC, "No space left")] * 2
     append = disk.append
 
     def append_if_room(name: str, data: bytes) -> None:
@@ -161,10 +161,10 @@ class Meeting(RealDisk):
 @pytest.mark.slow
 async def test_concurrent_snapshot_cleanups_are_serialized(tmp_path: Path) -> None:
     store = await EmbeddedStore.open(config(tmp_path))
-    compactor = store.replica.core.compactor
-    index = await store.replica.admin.snapshot()
-    disk = compactor._disk = Meeting(store.replica._opened.directory.snapshot_path)
-    run = store.replica.run
+    compactor = store.core.compactor
+    index = await store.run(store.core.admin.snapshot())
+    disk = compactor._disk = Meeting(store._opened.directory.snapshot_path)
+    run = store.run
     await asyncio.gather(run(compactor.installed(index)), run(compactor.installed(index)))
     assert not disk.met
     await store.close()

@@ -31,7 +31,7 @@ async def test_a_purge_erases_old_values_even_on_a_replica_that_was_down(tmp_pat
         await one.submit(put("secret", OLD), timeout_s=60)
         for replica in replicas.running.values():
             await replica.read_index(timeout_s=60)
-            await replica.admin.snapshot()
+            await replica.run(replica.core.admin.snapshot())
         await replicas.stop("n3")
         await one.submit(put("secret", b"new"), timeout_s=60)
         await one.submit(Txn((Put(REQUEST, b""),)), timeout_s=60)

@@ -2,7 +2,10 @@
 
 from chaos.builders import TRANSPARENT, dataplane, mesh, mesh_service, policy
 from tests.support.xds.envoy.worlds import view_of
-from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.engine import Engine
+from xds.envoy.explain.dependencies import Explanation, explain
+from xds.envoy.plans.sidecar import sidecar_plan
+from xds.model.inputs.client import Client
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 TIMEOUT = policy(
@@ -10,7 +13,7 @@ TIMEOUT = policy(
     "slow",
     to=[{"targetRef": {"kind": "MeshService", "name": "api"}, "default": {"connectionTimeout": "7s"}}],
 )
-SOURCE = DerivedConfigSource(
+ENGINE = Engine(
     view_of(
         [
             mesh(),
@@ -25,8 +28,12 @@ SOURCE = DerivedConfigSource(
 )
 
 
+def explained(proxy: str, type_url: str, resource: str) -> Explanation | None:
+    return explain(ENGINE, sidecar_plan.query("default", proxy, Client()), type_url, resource)
+
+
 def names(type_url: str, resource: str) -> set[tuple[str, str]]:
-    found = SOURCE.explain("default", "web", type_url, resource)
+    found = explained("web", type_url, resource)
     assert found is not None
     return {(kind, name) for kind, _, name in found.keys}
 
@@ -38,7 +45,7 @@ def test_a_load_assignment_lists_only_its_own_service_and_dataplanes_as_dependen
 
 
 def test_a_cluster_explanation_lists_its_meshservice_and_its_derivation_chain() -> None:
-    explanation = SOURCE.explain("default", "web", CLUSTER, "default_api___msvc_80")
+    explanation = explained("web", CLUSTER, "default_api___msvc_80")
     assert explanation is not None
     assert ("MeshService", "default", "api") in explanation.keys
     assert ("MeshTimeout", "default", "slow") in explanation.keys
@@ -52,5 +59,5 @@ def test_an_inbound_listener_lists_its_dataplane_as_a_dependency() -> None:
 
 
 def test_an_unknown_resource_or_proxy_has_no_explanation() -> None:
-    assert SOURCE.explain("default", "web", CLUSTER, "nothing") is None
-    assert SOURCE.explain("default", "nobody", CLUSTER, "default_api___msvc_80") is None
+    assert explained("web", CLUSTER, "nothing") is None
+    assert explained("nobody", CLUSTER, "default_api___msvc_80") is None

@@ -6,14 +6,15 @@ from typing import Any
 import pytest
 
 from chaos.builders import mesh
-from chaos.proxy_nodes import OWN
-from mesh.proxies.capabilities import TCP_LOGS
+from chaos.proxy_nodes import KUMA_DP_2, OWN, ProxyKind
+from mesh.proxies.capabilities import OTEL_LOG_SERVICE, TCP_LOGS
 from tests.support.xds.envoy.policies.sidecar import (
     HTTP_IN,
     HTTP_OUT,
     TCP_IN,
     TCP_OUT,
     Sidecar,
+    identified,
     prefix,
     route,
     rules,
@@ -25,6 +26,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER
 
 KIND = "MeshAccessLog"
+CALLER = "%DOWNSTREAM_PEER_URI_SAN%"
 
 
 def backends(*found: dict[str, Any]) -> dict[str, Any]:
@@ -65,7 +67,22 @@ def test_placeholders_expand_to_mesh_source_destination_and_direction() -> None:
     conf = backends(file(**plain(line)))
     outbound, inbound = Sidecar(to(KIND, conf)), Sidecar(rules(KIND, conf))
     assert text(logs(outbound, TCP_OUT)[0]) == "default web db OUTBOUND %DURATION%\n"
-    assert text(logs(inbound, HTTP_IN)[0]) == "default unknown web INBOUND %DURATION%\n"
+    assert text(logs(inbound, HTTP_IN)[0]) == f"default {CALLER} web INBOUND %DURATION%\n"
+
+
+@pytest.mark.parametrize("listener", [HTTP_IN, TCP_IN])
+def test_the_default_format_of_an_inbound_names_a_caller_with_mtls(listener: str) -> None:
+    policy = rules(KIND, backends(file()))
+    (log,) = logs(identified(policy), listener)
+    assert CALLER in text(log) and "unknown" not in text(log)
+    (log,) = logs(Sidecar(policy, settings={"meshServices": {"mode": "Exclusive"}}), listener)
+    assert "unknown" in text(log)
+
+
+@pytest.mark.parametrize("kind", [OWN.without(OTEL_LOG_SERVICE), KUMA_DP_2.under_kuma()])
+def test_a_proxy_that_ran_before_the_upgrade_keeps_its_log_format(kind: ProxyKind) -> None:
+    (log,) = logs(identified(rules(KIND, backends(file())), kind=kind), HTTP_IN)
+    assert '"unknown"' in text(log)
 
 
 def test_source_address_placeholders_expand_to_the_client_address() -> None:

@@ -5,7 +5,7 @@ import asyncio
 import aiohttp
 import pytest
 
-from cp.net.api_client import ApiClient
+from chaos.harness.api_client import ApiClient
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,9 @@
-"""An asynchronous client of the control plane's HTTP API, for the demo, fault injection and benchmarks.
+"""An asynchronous client of the control plane's HTTP API, for fault injection and tests.
 
 Each call sends one request to one replica, without failover, because a test has to know which replica
 responded. The command line and users' programs use raftmesh/client, which does fail over.
 """
 
-import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
@@ -13,16 +12,8 @@ from typing import Any
 import aiohttp
 import orjson
 
-from raftmesh_api.transport.responses import (
-    CONNECT_S,
-    READ_BYTES,
-    ApiResponse,
-    Event,
-    EventReader,
-    certificate_problem,
-    check_size,
-    decoded_body,
-)
+from raftmesh.demo.client import read_response
+from raftmesh_api.transport.responses import CONNECT_S, READ_BYTES, ApiResponse, Event, EventReader
 
 # Raised by every call if the replica cannot be reached, or its response is incomplete.
 FAILURES = (aiohttp.ClientError, TimeoutError)
@@ -113,16 +104,7 @@ class ApiClient:
             ResponseTooLarge: The body exceeds the size limit.
         """
         async with self.open(method, url, body=body, params=params, headers=headers) as response:
-            return ApiResponse(response.status, await read_body(response), response.headers)
-
-
-async def read_body(response: aiohttp.ClientResponse) -> Any:
-    """Return the body as JSON, or as text if it is not JSON. Raises ResponseTooLarge."""
-    content = bytearray()
-    async for chunk in response.content.iter_chunked(READ_BYTES):
-        content += chunk
-        check_size(content)
-    return decoded_body(content)
+            return await read_response(response)
 
 
 async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
@@ -138,21 +120,3 @@ async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
             raise aiohttp.ClientPayloadError(str(error)) from None
         for event in complete:
             yield event
-
-
-def why(error: Exception, *, is_replica: bool = True) -> str:
-    """Return a short reason why a request failed, such as the operating system's "Connection refused".
-
-    Args:
-        is_replica: Whether the server is a raftmesh replica. If so, the text for a certificate error includes a remedy
-            for users of the command line.
-    """
-    if isinstance(error, TimeoutError):
-        return "timed out"
-    cause = getattr(error, "certificate_error", None)
-    if is_replica and isinstance(cause, ssl.SSLCertVerificationError):
-        return certificate_problem(cause)
-    if isinstance(error, aiohttp.ClientConnectorError) and not isinstance(error, aiohttp.ClientSSLError):
-        number = error.os_error.errno or 0
-        return os.strerror(number) if number > 0 else error.os_error.strerror or str(error.os_error)
-    return str(error) or type(error).__name__

@@ -8,8 +8,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from cp.net import api_client
-from cp.net.api_client import ApiClient, events, why
+from chaos.harness import api_client
+from chaos.harness.api_client import ApiClient, events
+from cp.net.fetch import why
 from raftmesh_api.headers import INDEX_HEADER
 from raftmesh_api.transport import responses
 from raftmesh_api.transport.responses import Event, ResponseTooLarge
