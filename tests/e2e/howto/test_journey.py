@@ -2,13 +2,15 @@
 
 The commands come from the documentation. Tokens and versions are substituted, and the proxies of the federation guides
 get the two flags of docs/start/services.md. No request may fail, and `doctor` must become clean after each step.
-The upgrade may change no proxy's identity, and no port's protocol.
+The upgrade may close no connection, lose no history, and change no proxy's identity and no port's protocol.
 """
 
 import asyncio
+import contextlib
 import json
 import os
 import platform
+import shlex
 import shutil
 import signal
 import sys
@@ -26,6 +28,8 @@ from chaos.harness.namespaces import Network
 from chaos.harness.traffic import Request, Traffic, request
 from chaos.waiting import eventually
 from raftmesh.demo.processes import Process
+from tests.support.echo_client import open_connection
+from tests.support.exported_history import EXPORT, events_in
 from tests.support.howto.hosts import (
     OUTPUT_S,
     Host,
@@ -35,6 +39,7 @@ from tests.support.howto.hosts import (
     version_of,
 )
 from tests.support.howto.pages import BLOCK_S, block_in, command_in, yaml_in
+from tests.support.kubernetes.shop import ECHO_PORT, SERVER_SOURCE
 from tests.support.paths import ROOT
 from tests.support.proxy_traits import Traits, traits_in
 
@@ -62,12 +67,17 @@ TO_OWN_ZONE = 10001
 TO_EAST = 10002
 TO_WEST = 10003
 TO_ANY_ZONE = 10004
+TO_ECHO = 10005
 # The callers in west, and the one that names this zone, with their backends. Nothing can serve them without west.
 NEED_WEST = {("west", TO_OWN_ZONE): "west", ("west", TO_EAST): "east", ("east-probe", TO_WEST): "west"}
+DRAIN_S = 30
 REPLICA = "cp"
 APPLICATION = "application"
-# At the time of the upgrade: four in east, and three in west.
-SIDECARS = 7
+# At the time of the upgrade: six in east, and four in west.
+SIDECARS = 10
+# The proxies that only run during the upgrade, by their hosts.
+ECHO_PROXIES = {"east-talker": "talker", "west": "talker", "east-echo": "echo"}
+COUNT_ECHO_PROXIES = "raftmesh get dataplanes | grep -c -e echo -e talker"
 ROW = "{:<24}{:>8}{:>10}{:>10}"
 
 
@@ -82,6 +92,8 @@ class Journey:
         traffic: All traffic since the beginning.
         flowing: The traffic that is being sent, by the caller's host name and outbound port.
         former_traits: Those of each sidecar before the upgrade, by its zone and name.
+        former_history: The events before the upgrade, by cluster.
+        connections: The TCP connections that stay open during the upgrade.
     """
 
     def __init__(
@@ -98,6 +110,8 @@ class Journey:
         self.traffic: list[Traffic] = []
         self.flowing: dict[tuple[str, int], Traffic] = {}
         self.former_traits: dict[tuple[str, str], Traits] = {}
+        self.former_history: dict[str, set[tuple[str | int, ...]]] = {}
+        self.connections = contextlib.AsyncExitStack()
 
     async def new_host(self, name: str) -> Host:
         host = Host(name, self.network, await self.network.add(), self.directory)
@@ -156,6 +170,7 @@ class Journey:
     async def close(self) -> None:
         try:
             await asyncio.gather(*(traffic.stop() for traffic in self.traffic))
+            await self.connections.aclose()
         finally:
             await asyncio.gather(*(host.kill() for host in self.hosts.values()))
 
@@ -238,8 +253,8 @@ async def upgrade_proxy(host: Host, name: str) -> None:
     await eventually(is_replaced, f"the new Envoy of {name} on {host.name} has taken over", OUTPUT_S)
 
 
-async def upgrade_proxies(hosts: Collection[Host]) -> None:
-    """Upgrade all proxies in the order of the guide, and wait until no old Envoy is left."""
+async def upgrade_proxies(hosts: Collection[Host]) -> set[int]:
+    """Upgrade all proxies in the order of the guide, and return the process IDs of the old Envoys."""
     old_envoys = {pid for host in hosts for pid in host.pids("--config-path")}
     proxies = [(host, name) for host in hosts for name in host.applications.keys() - {REPLICA, APPLICATION}]
     assert len(old_envoys) == len(proxies)
@@ -248,11 +263,13 @@ async def upgrade_proxies(hosts: Collection[Host]) -> None:
     sidecars = [(host, name) for host, name in proxies if name != "ingress"]
     for host, name in (*ingresses, *sidecars):
         await upgrade_proxy(host, name)
+    return old_envoys
 
-    async def have_ended() -> bool:
-        return all(old_envoys.isdisjoint(host.pids()) for host in hosts)
 
-    await eventually(have_ended, "the old Envoys have ended", OUTPUT_S, poll_s=1)
+async def assert_history_is_kept(journey: Journey) -> None:
+    for cluster, hosts in journey.replicas.items():
+        for host in hosts:
+            assert journey.former_history[cluster] - events_in(await host.shell(EXPORT)) == set(), host.name
 
 
 async def read_traits(journey: Journey) -> dict[tuple[str, str], Traits]:
@@ -344,10 +361,31 @@ async def a_zone_lost_and_back(journey: Journey) -> None:
     await journey.flowing["east-failover", TO_ANY_ZONE].served_by(west, within_s=OUTPUT_S)
 
 
+async def open_connections(journey: Journey) -> None:
+    """Connect to a TCP service in east, from the same zone and through its ingress."""
+    issue = command_in(SERVICES, "--service web")
+    server = await journey.new_host("east-echo")
+    python = f"/opt/raftmesh-{journey.version}/bin/python3"
+    await server.start(APPLICATION, f"{python} -c {shlex.quote(SERVER_SOURCE)} v1 0")
+    token = await journey.replicas["east"][0].shell(issue.replace("web", "echo"))
+    await start_proxy(server, "echo", f"raftmesh dp run echo --port {ECHO_PORT}/tcp", token)
+
+    talker = f"raftmesh dp run talker --outbound {TO_ECHO}=echo@east:{ECHO_PORT}"
+    token = await journey.replicas["east"][0].shell(issue.replace("web", "talker"))
+    await start_proxy(await journey.new_host("east-talker"), "talker", talker, token)
+    await start_proxy(journey.hosts["west"], "talker", talker)
+    await journey.hosts["global"].expect(COUNT_ECHO_PROXIES, "3\n")
+    for zone, name in (("east", "east-talker"), ("west", "west")):
+        await journey.hosts["global"].shell(f"raftmesh mesh allow talker@{zone} --to echo")
+        network = journey.network.path(journey.hosts[name].number)
+        await journey.connections.enter_async_context(open_connection(network, ("127.0.0.1", TO_ECHO)))
+
+
 async def upgraded_replicas(journey: Journey) -> None:
     journey.former_traits = await read_traits(journey)
     assert len(journey.former_traits) == SIDECARS
-    for cluster in journey.replicas:
+    for cluster, hosts in journey.replicas.items():
+        journey.former_history[cluster] = events_in(await hosts[0].shell(EXPORT))
         await journey.at(cluster, UPGRADE, "raftmesh backup")
     journey.version = journey.next_version
     journey.is_upgrading = True
@@ -359,6 +397,7 @@ async def upgraded_replicas(journey: Journey) -> None:
             await host.shell(command_in(UPGRADE, "doctor replicas --wait"))
         status = await journey.at(cluster, UPGRADE, "cluster status")
         assert status.count(f" {journey.version} ") == len(hosts), status
+    await assert_history_is_kept(journey)
 
 
 async def upgraded_proxies(journey: Journey) -> None:
@@ -366,12 +405,30 @@ async def upgraded_proxies(journey: Journey) -> None:
     await journey.replicas["east"][0].expect(outdated, "…\n…backend…\n…\n")
     # The former Envoys now have their configuration from the new replicas.
     assert await read_traits(journey) == journey.former_traits
-    await upgrade_proxies(journey.hosts.values())
-    for cluster, hosts in journey.replicas.items():
-        await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
+    old_envoys = await upgrade_proxies(journey.hosts.values())
+    for cluster in journey.replicas:
         await journey.at(cluster, UPGRADE, "finish-upgrade")
     journey.is_upgrading = False
     assert await read_traits(journey) == journey.former_traits
+    await assert_history_is_kept(journey)
+
+    # Envoy would close a connection only at the end of a drain.
+    await asyncio.sleep(DRAIN_S + 5)
+    await journey.connections.aclose()
+
+    async def have_ended() -> bool:
+        return all(old_envoys.isdisjoint(host.pids()) for host in journey.hosts.values())
+
+    await eventually(have_ended, "the old Envoys have ended", OUTPUT_S, poll_s=1)
+    for hosts in journey.replicas.values():
+        await hosts[0].expect(outdated, f"no proxy is older than raftmesh {journey.version}…\n")
+    for zone in ("east", "west"):
+        await journey.hosts["global"].shell(
+            f"raftmesh delete meshtrafficpermission talker-of-{zone}-to-echo --yes"
+        )
+    for host, name in ECHO_PROXIES.items():
+        await journey.hosts[host].applications.pop(name).stop()
+    await journey.hosts["global"].expect(COUNT_ECHO_PROXIES, "0\n")
 
 
 async def a_backup_and_a_restore(journey: Journey) -> None:
@@ -405,7 +462,7 @@ async def a_zone_lost_for_good(journey: Journey) -> None:
     await journey.flowing.pop(("east-new", TO_EAST)).stop()
     for name in ("east-probe", "east-new"):
         await journey.hosts[name].applications.pop("probe").stop()
-    await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove", journey.first_tree))
+    await journey.hosts["global"].shell(block_in(FAILOVER, "zone remove"))
 
 
 async def new_keys(journey: Journey) -> None:
@@ -423,8 +480,9 @@ STEPS = (
     a_service_in_both_zones,
     a_zone_lost_and_back,
 )
-# These run on the new build even if the journey has begun with the former one, so only that journey takes them.
+# Most of these run on the new build even if the journey has begun with the former one, so only that journey takes them.
 STEPS_FROM_THE_UPGRADE_ON = (
+    open_connections,
     upgraded_replicas,
     upgraded_proxies,
     a_backup_and_a_restore,

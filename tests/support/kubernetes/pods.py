@@ -60,10 +60,18 @@ class Pod:
 
     def session(self, *, keep_alive: bool = True) -> aiohttp.ClientSession:
         """A client that resolves names and connects as the pod's application does. It never retries."""
-        resolv_conf = (self.root(next(iter(self.pids))) / "etc/resolv.conf").read_text()
-        session = session_in(self.network, _Resolver(self.network, resolv_conf), keep_alive=keep_alive)
+        session = session_in(self.network, self._resolver(), keep_alive=keep_alive)
         session.headers.update(self.headers)
         return session
+
+    async def resolve(self, name: str) -> str:
+        """Return the address that the pod's application gets for a name. Raises OSError."""
+        (result,) = await self._resolver().resolve(name)
+        return result["host"]
+
+    def _resolver(self) -> _Resolver:
+        resolv_conf = (self.root(next(iter(self.pids))) / "etc/resolv.conf").read_text()
+        return _Resolver(self.network, resolv_conf)
 
     async def request(self, url: str, headers: Mapping[str, str] | None = None) -> tuple[int, str]:
         """GET on a new connection: the status and the body, or NO_RESPONSE and the error."""

@@ -3,20 +3,18 @@
 import asyncio
 import contextlib
 import json
-import socket
-import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from chaos.harness.namespaces import entered
 from raftmesh_base.json_types import Json
+from tests.support.echo_client import open_connection
 from tests.support.kubernetes import chart
 from tests.support.kubernetes.cluster import BUSYBOX, Kubernetes
 from tests.support.kubernetes.images import APP, APP_PORT
 from tests.support.kubernetes.load import Load, without_failures
-from tests.support.kubernetes.pods import REQUEST_S, Pod
+from tests.support.kubernetes.pods import Pod
 from tests.support.kubernetes.workloads import INJECTED, KUMA_API, mesh_with_defaults
 
 ECHO_PORT, GRPC_PORT, TLS_PORT = 8081, 8082, 8443
@@ -28,7 +26,7 @@ OTHER_MESHES = ("strict", "strict-by-tags", "by-account")
 """`Mesh.mtls` with MeshServices and without, and a MeshIdentity that names pods by their service accounts."""
 LINGERING = {"preStop": {"exec": {"command": ["sh", "-c", "until [ -e /dev/shm/end ]; do sleep 1; done"]}}}
 """The lifecycle of a container that serves after its deletion, until `Shop.end_lingering`."""
-_SOURCE = Path(__file__).with_name("server.py").read_text()
+SERVER_SOURCE = Path(__file__).with_name("server.py").read_text()
 
 
 def server(version: str = "v1", *features: str, shutdown_s: float = 4, **fields: Any) -> Json:
@@ -36,7 +34,7 @@ def server(version: str = "v1", *features: str, shutdown_s: float = 4, **fields:
     return {
         "name": "app",
         "image": APP,
-        "command": ["python", "-c", _SOURCE, version, str(shutdown_s), *features],
+        "command": ["python", "-c", SERVER_SOURCE, version, str(shutdown_s), *features],
         "ports": [{"name": "http", "containerPort": APP_PORT}, {"containerPort": ECHO_PORT}],
         "readinessProbe": {"httpGet": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 5},
         **fields,
@@ -153,34 +151,11 @@ class Shop:
         """In the block, the client sends short and long POSTs, and keeps a TCP connection open. Nothing may fail."""
         client = await self.ready("client")
         address = (await self.cluster.get("service", "backend", self.namespace))["spec"]["clusterIP"]
-        async with without_failures(client, URL, method="POST") as load, asyncio.TaskGroup() as group:
+        async with (
+            without_failures(client, URL, method="POST") as load,
+            open_connection(client.network, (address, ECHO_PORT)),
+            asyncio.TaskGroup() as group,
+        ):
             long_requests = group.create_task(load.send(client, f"{URL}long", keep_alive=False))
-            connection = group.create_task(_keep_connection(client, address, load.failures))
             yield load
             long_requests.cancel()
-            connection.cancel()
-
-
-async def _keep_connection(client: Pod, address: str, failures: list[str]) -> None:
-    """Exchange lines on one connection, until its server asks for a new one because it stops."""
-    loop = asyncio.get_running_loop()
-    while True:
-        with entered(client.network):
-            connection = socket.socket()
-        connection.setblocking(False)
-        try:
-            async with asyncio.timeout(REQUEST_S):
-                await loop.sock_connect(connection, (address, ECHO_PORT))
-            line = b"ping\n"
-            while line == b"ping\n":
-                await loop.sock_sendall(connection, line)
-                async with asyncio.timeout(REQUEST_S):
-                    line = await loop.sock_recv(connection, 99)
-                await asyncio.sleep(0.2)
-            if line != b"reconnect\n":
-                raise ConnectionError("closed")
-        except OSError as error:
-            failures.append(f"{time.strftime('%T')} TCP {error!r}")
-            await asyncio.sleep(0.2)
-        finally:
-            connection.close()
