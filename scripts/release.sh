@@ -39,6 +39,7 @@ released_at=$(date +%s)
 SOURCE_DATE_EPOCH=$released_at VENV=$venv HELM=$helm scripts/artifacts.sh "$tools"
 
 PYTHON=$venv/bin/python scripts/test_wheel.sh dist/*.whl --zones 2
+PYTHON=$venv/bin/python scripts/test_wheel.sh "git+file://$PWD"
 # The journeys mostly wait, so they run beside the tests of the packages.
 WHEEL=$(realpath dist/*.whl) "$venv/bin/python" -m pytest tests/e2e/howto/test_{journey,packages}.py -n 3 -rfEsP
 "$venv/bin/python" -m tests.support.kubernetes.guides --release dist

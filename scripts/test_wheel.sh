@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Test a wheel as a user gets it, outside the checkout: scripts/test_wheel.sh WHEEL [OPTION OF THE DEMO...]
 #
+# Instead of a wheel, it takes a Git URL such as git+file:///PATH, from which pip builds one.
 # It is installed with the locked dependencies into a fresh environment of PYTHON, which imports every module and runs
 # the demo. The installation has no compiler, and no cache of compiled wheels.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-wheel=$(realpath "$1") requirements=$PWD/requirements/run.txt
+wheel=$1 requirements=$PWD/requirements/run.txt
+[[ $wheel = git+* ]] || wheel=$(realpath "$wheel")
 shift
 python=$("${PYTHON:-.venv/bin/python}" -c 'import sys; print(sys.executable)')
 work=$(mktemp -d)
@@ -14,6 +16,10 @@ cd "$work"
 
 venv=$work/venv
 "$python" -m venv "$venv"
+if [[ $wheel = git+* ]]; then
+    "$venv/bin/pip" wheel --quiet --disable-pip-version-check --no-deps "$wheel"
+    wheel=$(realpath raftmesh-*.whl)
+fi
 CC=false CXX=false "$venv/bin/pip" install --no-cache-dir --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r "$requirements"
 "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --no-index "$wheel"
 "$venv/bin/python" -P - <<'END'
