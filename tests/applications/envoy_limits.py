@@ -59,7 +59,7 @@ LIMITS = [
     Limit(
         "`max_stream_duration`, `max_connection_duration`",
         "none",
-        _UNCHANGED,
+        "unchanged, but a connection to another zone takes new requests for only 20 s",
         "grpc-calls.bidirectional-stream",
     ),
     Limit(

@@ -10460,8 +10460,9 @@ spec:
                               type: string
                               nullable: true
                             maxConnectionDuration:
-                              description: The age at which a connection is drained and closed. By default, there is no limit.
-                                It does not apply to the protocol `grpc`.
+                              description: The age at which a connection is drained and closed. It does not apply to the protocol
+                                `grpc`. By default, there is no limit, but a connection to another zone takes new requests
+                                for only 20 s.
                               type: string
                               nullable: true
                             requestHeadersTimeout:
@@ -10574,8 +10575,9 @@ spec:
                               type: string
                               nullable: true
                             maxConnectionDuration:
-                              description: The age at which a connection is drained and closed. By default, there is no limit.
-                                It does not apply to the protocol `grpc`.
+                              description: The age at which a connection is drained and closed. It does not apply to the protocol
+                                `grpc`. By default, there is no limit, but a connection to another zone takes new requests
+                                for only 20 s.
                               type: string
                               nullable: true
                             requestHeadersTimeout:
@@ -10674,8 +10676,9 @@ spec:
                               type: string
                               nullable: true
                             maxConnectionDuration:
-                              description: The age at which a connection is drained and closed. By default, there is no limit.
-                                It does not apply to the protocol `grpc`.
+                              description: The age at which a connection is drained and closed. It does not apply to the protocol
+                                `grpc`. By default, there is no limit, but a connection to another zone takes new requests
+                                for only 20 s.
                               type: string
                               nullable: true
                             requestHeadersTimeout:

@@ -26,8 +26,8 @@ class Http(Model):
             at the listeners of a builtin gateway.
         max_stream_duration: The maximum total duration of a request and its response. By default, there is no limit.
             Proxies do not apply it to the protocol `grpc`.
-        max_connection_duration: The age at which a connection is drained and closed. By default, there is no limit. It
-            does not apply to the protocol `grpc`.
+        max_connection_duration: The age at which a connection is drained and closed. It does not apply to the protocol
+            `grpc`. By default, there is no limit, but a connection to another zone takes new requests for only 20 s.
         request_headers_timeout: The time in which all headers of a request must arrive. By default, there is no limit,
             or 500ms at the listeners of a builtin gateway.
     """

@@ -71,7 +71,13 @@ def may_eject(backend: Backend) -> bool:
 
 def complete_cluster(draft: Draft, backend: Backend) -> None:
     """Edit a cluster whose transport socket is complete."""
-    if backend.tls is None or not any(count for _, count in backend.slot_counts):
+    if backend.tls is None or not backend.slot_counts:
+        return
+    if is_http(backend.protocol):
+        options = cluster.http_options(draft)["common_http_protocol_options"]
+        if not any(options.get("max_connection_duration", {}).values()):
+            options["max_connection_duration"] = seconds(RECONNECT_S)
+    if not any(count for _, count in backend.slot_counts):
         return
     # A vacant slot passes health checks, because the ingress falls back on another instance.
     draft["ignore_health_on_host_removal"] = True
@@ -92,10 +98,6 @@ def complete_cluster(draft: Draft, backend: Backend) -> None:
     if matches:
         # The first match wins, and the others name only a zone.
         draft["transport_socket_matches"] = [*matches, *draft.get("transport_socket_matches", ())]
-    if is_http(backend.protocol):
-        options = cluster.http_options(draft)["common_http_protocol_options"]
-        if not any(options.get("max_connection_duration", {}).values()):
-            options["max_connection_duration"] = seconds(RECONNECT_S)
 
 
 def _socket_match(draft: Draft, zone: str, slot: int, sni: str) -> Draft:

@@ -101,9 +101,10 @@ def test_cross_zone_balancing_gets_outlier_detection_only_with_per_instance_endp
     assert ("outlierDetection" in cluster) == bool(labels)
 
 
-def test_an_http_connection_to_a_single_remote_instance_ends_before_a_stopping_ingress() -> None:
+@pytest.mark.parametrize("slots", [{SLOTS_LABEL: "aaa"}, {}], ids=["one instance", "Kuma zone"])
+def test_an_http_connection_to_another_zone_ends_before_a_stopping_ingress(slots: dict[str, str]) -> None:
     member = far_service()
-    member["labels"] = {**member["labels"], "app": "api", SLOTS_LABEL: "aaa"}
+    member["labels"] = {**member["labels"], "app": "api", **slots}
     service = everywhere()
     service["spec"]["ports"][0]["appProtocol"] = "http"
     cluster = config(member, service, *FALLBACKS)[CLUSTER]["default_api___mzsvc_80"]
