@@ -23,7 +23,7 @@ from cp.auth import pod_tokens
 from cp.pki.certificates.server_tls import server_files
 from cp.process.worker import Worker
 from dp.reports import PATH as REPORT_PATH
-from mesh.records import SERVICE_ACCOUNT_KEYS
+from mesh.records import KUBERNETES_COPIED, SERVICE_ACCOUNT_KEYS
 from mesh.view import View
 from observe.tap.streams import LOGS_METHOD
 from raftmesh_base.json_types import Json
@@ -246,6 +246,8 @@ async def test_sidecars_reconnect_to_a_new_worker_while_the_api_server_is_away(
     refused = [await objects.token(shop, "web-2"), await objects.token(shop, audience="vault")]
     async with replica(store, tmp_path) as zone:
         await zone.sees("the pod", lambda view: has_dataplane(name)(view) and SERVICE_ACCOUNT_KEYS.get(view))
+        # No pod is admitted before the end of the initial sync, which needs the API server.
+        await zone.sees("the initial sync is complete", lambda view: KUBERNETES_COPIED.get(view) == "all")
     await objects.kubernetes.stop("kube-apiserver")
     try:
         async with replica(store, tmp_path) as zone:
