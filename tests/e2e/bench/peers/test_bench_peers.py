@@ -46,7 +46,6 @@ def test_the_other_meshes_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.process
-@pytest.mark.long
 @pytest.mark.skipif(bool(WITHOUT_ISTIOD), reason=WITHOUT_ISTIOD)
 def test_the_changes_reach_the_proxies_of_istiod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMESH_BENCH_MESH", "plain")
