@@ -38,11 +38,15 @@ pytestmark = [
 ]
 POLICIES = "/meshes/default/meshtimeouts"
 DEADLINE_S = 60.0
+# Each nginx that starts takes the machine's folders for temporary files away from the workers of other users.
 NGINX = """daemon off;
+user root;
 pid {directory}/nginx.pid;
 events {{}}
 http {{
   access_log off;
+  client_body_temp_path {directory}/requests;
+  proxy_temp_path {directory}/responses;
   upstream replicas {{ {servers} }}
   server {{
     listen 127.0.0.1:{port} {ssl};
