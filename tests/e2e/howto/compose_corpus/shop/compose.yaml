@@ -17,7 +17,8 @@ services:
     command: gunicorn --bind :8000 --threads 8 shop:app
   worker:
     <<: *program
-    command: python3 -u shop.py
+    # Debian's Python has the libraries; the image's `python3` is another one.
+    command: /usr/bin/python3 -u shop.py
     restart: ${WORKER_RESTART:-no}
   queue:
     <<: *program
