@@ -129,7 +129,10 @@ def a_row_is_repeated_by_its_command_and_fails_only_if_it_gets_worse(poll: Proje
     assert row["status"] == "accepted" and row["findings"] == ["no-recovery:vote:db"]
     known = poll.path / "known.json"
     known.write_text(known.read_text().replace("fails fast", "slower"))
-    assert 'but only "slower" is accepted' in poll.shell(row["repeat"], status=1)
+    # Whoever pastes the command may have other data in the volumes, so it asks again.
+    assert "add --yes" in poll.shell(row["repeat"], status=6)
+    with_consent = row["repeat"].replace("compose test", "compose test --yes", 1)
+    assert 'but only "slower" is accepted' in poll.shell(with_consent, status=1)
 
 
 def damage_is_not_blamed_on_the_next_row(poll: Project, reset: str, later: str) -> None:
