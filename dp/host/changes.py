@@ -127,7 +127,8 @@ def _listeners() -> set[str]:
     listeners = list_listeners(socket.AF_INET, _ANY_PORT)
     with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
         listeners += list_listeners(socket.AF_INET6, _ANY_PORT)
-    return {listener.cookie for listener in listeners}
+    # No rule depends on a loopback port, and the runner opens one whenever it probes the rules.
+    return {listener.cookie for listener in listeners if not listener.local.address.is_loopback}
 
 
 def _file_version(path: str | Path) -> tuple[int, int, int] | None:

@@ -1,4 +1,4 @@
-"""The reconciler learns of each change of the legacy iptables, which the kernel does not announce."""
+"""The reconciler learns of each change of the legacy iptables and of listeners, which the kernel does not announce."""
 
 import socket
 import subprocess
@@ -36,4 +36,14 @@ def test_a_replaced_legacy_rule_is_a_change_but_a_packet_is_none(
     assert not changes.has_changed([])
 
     run("-R OUTPUT 1 -p udp --dport 5001 -j ACCEPT")
+    assert changes.has_changed([])
+
+
+def test_a_new_listener_is_a_change_unless_it_is_on_loopback() -> None:
+    changes = HostChanges()
+    assert changes.has_changed([])
+    with socket.create_server(("127.0.0.1", 0)):
+        assert not changes.has_changed([])
+    with socket.create_server(("", 0)):
+        assert changes.has_changed([])
     assert changes.has_changed([])
