@@ -1,6 +1,7 @@
-"""Stages the outages of a seed on one site, beside the noise."""
+"""Stages the outages of a seed, beside the noise."""
 
 import asyncio
+import itertools
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
@@ -17,6 +18,8 @@ from tests.generated_outages.trial import Check, Trial
 from tests.support.paths import ROOT
 
 OUTAGES_AT_ONCE = 50
+# A site has 253 addresses, and uses none twice. An outage takes about three, and the noise one or two each minute.
+OUTAGES_PER_SITE = 50
 
 
 def drawn(seed: int) -> dict[str, Outage]:
@@ -57,17 +60,24 @@ async def stage_all(
     build: Sequence[str] = THIS_BUILD,
 ) -> list[Result]:
     """Stage and grade these outages of a seed. Raises AssertionError if the noise has raised an alarm meanwhile."""
-    outages = {name: outage for name, outage in drawn(seed).items() if name in names}
+    outages = drawn(seed)
     records = records_directory()
-    async with (
-        site.running(directory, is_federated=True, build=build) as shop,
-        noise.running(shop, seed) as background,
-    ):
-        alarms = Alarms(shop, background, records)
-        results = asyncio.create_task(stage(shop, outages, records))
-        while not results.done():
-            await alarms.check(concerning(noise.NAME, await shop.problems(shop.home)))
-            await asyncio.sleep(site.POLL_S)
-    print(table(results.result()))
-    assert not alarms.raised, f"the noise has raised {len(alarms.raised)} errors and alerts"
-    return results.result()
+    results = []
+    # A site takes as long as its rarest calls, so these share the first one.
+    ordered = sorted(names, key=lambda name: outages[name].calls_per_minute)
+    for number, batch in enumerate(itertools.batched(ordered, OUTAGES_PER_SITE, strict=False)):
+        site_directory = directory / str(number)
+        site_directory.mkdir()
+        async with (
+            site.running(site_directory, is_federated=True, build=build) as shop,
+            noise.running(shop, seed) as background,
+        ):
+            alarms = Alarms(shop, background, records)
+            staging = asyncio.create_task(stage(shop, {name: outages[name] for name in batch}, records))
+            while not staging.done():
+                await alarms.check(concerning(noise.NAME, await shop.problems(shop.home)))
+                await asyncio.sleep(site.POLL_S)
+        results += staging.result()
+        print(table(results))
+        assert not alarms.raised, f"the noise has raised {len(alarms.raised)} errors and alerts"
+    return results
