@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from chaos.commands import run
 from chaos.harness.clusters import START_S, Cluster
 from chaos.harness.isolation import use_absent_resolver
 from chaos.harness.machines import PRIORITY, Machine, prioritize_session
@@ -108,6 +109,8 @@ async def running(
         lowered = ["nice", f"--adjustment={PRIORITY}", *build]
     async with Network(0) as network, contextlib.AsyncExitStack() as exits:
         await use_absent_resolver(directory, network)
+        # The mount of a later site would cover this one, whose file could then not be deleted.
+        exits.push_async_callback(run, "umount", "--lazy", "/etc/resolv.conf")
         harness = MeshHarness(directory, network, environ, build)
         harness.calling_zones = ["home"]
         try:
